@@ -54,7 +54,7 @@ impl Supervisor {
                 continue;
             }
 
-            let Some((pause, _)) = retry.after(&error) else {
+            let Some(pause) = retry.after(&error) else {
                 return Err(self.ended(error, retry.has_worked()));
             };
             self.reporter.warn(format!("continuous backup failed; restarting in {} s: {message}", pause.as_secs()));

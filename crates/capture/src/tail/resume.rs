@@ -51,7 +51,7 @@ async fn follow_until(backup: BackupJob, mut options: OpenOptions, stop: &mut Bo
             Err(error) => error,
         };
         total = total.and(std::mem::take(&mut current.lock().unwrap_or_else(PoisonError::into_inner)));
-        let pause = retry.after(&error).map(|(pause, _)| pause).filter(|_| retry.has_worked());
+        let pause = retry.after(&error).filter(|_| retry.has_worked());
         let (Some(pause), None) = (pause, stop.clone().now_or_never()) else { return Err(error) };
         // don't displace a newer writer, and don't recreate an archive that disappeared
         options = OpenOptions { take_over: false, accept_damage: false, must_exist: true, ..options };

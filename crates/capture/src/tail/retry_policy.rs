@@ -84,17 +84,13 @@ impl RetryPolicy {
         self.has_worked || self.works.load(Ordering::Relaxed)
     }
 
-    /// The pause after a failed run, and whether it is the first failure since a successful one. `None`: don't retry.
-    pub fn after(&mut self, error: &Error) -> Option<(Duration, bool)> {
-        let first = self.works.swap(false, Ordering::Relaxed);
-        if first {
+    /// The pause after a failed run. `None`: don't retry.
+    pub fn after(&mut self, error: &Error) -> Option<Duration> {
+        if self.works.swap(false, Ordering::Relaxed) {
             self.has_worked = true;
             self.backoff.reset();
         }
-        if !may_succeed_later(error.kind, self.has_worked) {
-            return None;
-        }
-        Some((self.backoff.next_pause(), first))
+        may_succeed_later(error.kind, self.has_worked).then(|| self.backoff.next_pause())
     }
 }
 
@@ -124,10 +120,10 @@ mod tests {
     fn pauses_grow_until_a_run_works_again() {
         let error = Error::new(ErrorKind::SourceUnavailable, "refused");
         let mut policy = RetryPolicy::default();
-        let pauses: Vec<u64> = (0..6).map(|_| policy.after(&error).unwrap().0.as_secs()).collect();
+        let pauses: Vec<u64> = (0..6).map(|_| policy.after(&error).unwrap().as_secs()).collect();
         assert_eq!(pauses, [2, 4, 8, 16, 30, 30]);
         policy.observe(&Reporter::none()).report(Event::Begun { revision: eyrie_state::Revision(1) });
-        assert_eq!(policy.after(&error), Some((TAIL_RETRY_FIRST, true)));
-        assert_eq!(policy.after(&error), Some((TAIL_RETRY_FIRST * 2, false)));
+        assert_eq!(policy.after(&error), Some(TAIL_RETRY_FIRST));
+        assert_eq!(policy.after(&error), Some(TAIL_RETRY_FIRST * 2));
     }
 }

@@ -14,15 +14,12 @@ use async_recursion::async_recursion as boxed;
 use eyrie_archive::record::{Plain, Segment, Stored};
 use eyrie_basics::UnixMillis;
 use eyrie_repository::change::{Event, RevisionChanges};
-use eyrie_repository::source::Source;
 use eyrie_repository::{Error, ErrorKind, Result};
 use eyrie_state::{ClusterId, Revision};
 use sha2::{Digest, Sha256};
 use tokio::sync::{mpsc, oneshot};
 
 pub use self::batch_reader::BatchSettings;
-use self::task::WatchTask;
-use crate::limits::SOURCE_EVENTS_WAITING;
 
 /// The last known revision, from which a watch continues.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -152,18 +149,6 @@ pub struct ChangeStream {
 }
 
 impl ChangeStream {
-    /// Watches the store from `anchor`. Applies backpressure: a slow receiver slows down reading from the server, and
-    /// loses nothing that is not compacted. With `batching`, reads a busy store in batches.
-    pub fn follow(source: &Source, anchor: ResumePoint, batching: Option<BatchSettings>) -> Self {
-        let (sender, events) = mpsc::channel(SOURCE_EVENTS_WAITING);
-        let batch_count = Arc::new(AtomicU64::new(0));
-        let (alive, gone) = oneshot::channel();
-        let follower = WatchTask::new(source.apart(), &anchor, sender, batching, Arc::clone(&batch_count));
-        // if the thread can't be created, the receiver gets an error
-        let _ = std::thread::Builder::new().name("follow".into()).spawn(move || follower.work(gone));
-        Self { events, batch_count, _alive: alive }
-    }
-
     /// The next event. Cancel safe.
     ///
     /// # Errors

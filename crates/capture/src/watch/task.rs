@@ -41,10 +41,10 @@ use tonic::{Status, Streaming};
 use super::assemble::{Assembler, Missing};
 use super::batch_reader::BatchSettings;
 use super::change_rate::Traffic;
-use super::{ResumePoint, SourceEvent, digest};
+use super::{ChangeStream, ResumePoint, SourceEvent, digest};
 use crate::limits::{
-    PROGRESS_EVERY, RECONNECT_PAUSE_FIRST, RECONNECT_PAUSE_MAX, RESPONSES_AT_ONCE, WATCH_ASKS_WAITING,
-    WATCH_DIAL_LIMIT, WATCH_READ_PAUSE, WATCH_SILENCE_MAX,
+    PROGRESS_EVERY, RECONNECT_PAUSE_FIRST, RECONNECT_PAUSE_MAX, RESPONSES_AT_ONCE, SOURCE_EVENTS_WAITING,
+    WATCH_ASKS_WAITING, WATCH_DIAL_LIMIT, WATCH_READ_PAUSE, WATCH_SILENCE_MAX,
 };
 
 /// Progress notifications accepted before the known revision is received; old servers may send them before events.
@@ -160,34 +160,38 @@ pub(super) fn everything_from(start: Revision) -> WatchCreateRequest {
     }
 }
 
-impl WatchTask {
-    /// A task that continues from `anchor` and sends its events. `batch_count` counts batched reads.
-    pub(super) fn new(
-        source: Source,
-        anchor: &ResumePoint,
-        events: mpsc::Sender<Result<SourceEvent>>,
-        batching: Option<BatchSettings>,
-        batch_count: Arc<AtomicU64>,
-    ) -> Self {
-        Self {
-            source,
+impl ChangeStream {
+    /// Watches the store from `anchor`. Applies backpressure: a slow receiver slows down reading from the server, and
+    /// loses nothing that is not compacted. With `batching`, reads a busy store in batches.
+    pub fn follow(source: &Source, anchor: ResumePoint, batching: Option<BatchSettings>) -> Self {
+        let (sender, events) = mpsc::channel(SOURCE_EVENTS_WAITING);
+        let batch_count = Arc::new(AtomicU64::new(0));
+        let (alive, gone) = oneshot::channel();
+        let task = WatchTask {
+            source: source.apart(),
             cluster: anchor.cluster,
             digest: anchor.digest,
             handed: anchor.revision,
             assembler: Assembler::new(anchor.revision),
             turn: 0,
-            events,
+            events: sender,
             batching,
-            batch_count,
+            batch_count: Arc::clone(&batch_count),
             traffic: Traffic::default(),
             no_batches_until: None,
             refused: 0,
             watches_without_anchor: 0,
-        }
-    }
+        };
 
+        // if the thread can't be created, the receiver gets an error
+        let _ = std::thread::Builder::new().name("follow".into()).spawn(move || task.work(gone));
+        Self { events, batch_count, _alive: alive }
+    }
+}
+
+impl WatchTask {
     /// The thread's main loop: runs until a permanent error, or until the receiver is dropped.
-    pub(super) fn work(mut self, gone: oneshot::Receiver<()>) {
+    fn work(mut self, gone: oneshot::Receiver<()>) {
         let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else { return };
         runtime.block_on(async {
             let ended = tokio::select! {
