@@ -18,7 +18,7 @@ use futures::{StreamExt, TryStreamExt};
 use tokio::sync::{Notify, watch};
 
 use crate::alarms::{ArchiveFailure, ArchiveSummary, CriticalFinding, Damage, Phase, SourceReport};
-use crate::status::{ArchiveCheck, Status};
+use crate::status::Status;
 
 /// Interval at which new records are read for a console.
 const REFRESH_EVERY: Duration = Duration::from_secs(2);
@@ -238,7 +238,7 @@ impl ArchiveFollower {
 
         let summary = newer.as_ref().map(ArchiveSummary::of);
         let missing = self.missing.clone().or(self.unusable.clone());
-        self.monitor.status.set_archive(ArchiveCheck { summary, failure, missing });
+        self.monitor.status.set_archive(summary, failure, missing);
         self.monitor.archive.send_if_modified(|known| {
             let has_changed =
                 newer.is_some() || known.failure.as_ref().map(Error::what) != error.as_ref().map(Error::what);

@@ -58,7 +58,7 @@ pub(crate) fn start(config: &Config, status: &Arc<Status>, reporter: &Reporter, 
         let run = move || {
             runtime.block_on(async {
                 tokio::select! {
-                    () = stopped.wait() => {}
+                    () = stopped => {}
                     never = keeper.run() => match never {},
                 }
             });
@@ -111,7 +111,7 @@ impl ReplicaKeeper {
     }
 
     fn update(&self, change: impl FnOnce(&mut ReplicaFacts)) {
-        self.status.update_replica(self.position, change);
+        self.status.note(|facts| change(&mut facts.replicas[self.position]));
     }
 
     async fn copy_regularly(&self, copier: &Mutex<Copier>) -> Infallible {

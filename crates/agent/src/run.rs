@@ -4,7 +4,7 @@
 //! tail (the only writer) ◀── TailHandle ── jobs, one at a time: full, verify, expire, drill, bucket and others
 //!      │                            └── flushes ─▶ Milvus
 //!      └── Event ─▶ Status ─▶ alarms ─▶ /metrics, /healthz, /status, console
-//! archive, cluster ─▶ Monitor ─┘   └──▶ AlarmWatch ─▶ Notifications ─▶ webhook, command
+//! archive, cluster ─▶ Monitor ─┘   └──▶ alarm_watch ─▶ Notifications ─▶ webhook, command
 //! ```
 //! A failed tail is restarted after a pause, without a limit on attempts; secrets are read again each time.
 //! The tail's `retry_policy.rs` decides which failures end the agent.
@@ -22,9 +22,9 @@ use eyrie_repository::archive::state_file;
 use eyrie_repository::config::{Config, When};
 use eyrie_repository::progress::{Event, Reporter};
 use eyrie_repository::{Error, ErrorKind, Result};
-use tokio::sync::watch;
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared};
 
-use crate::alarm_watch::AlarmWatch;
 use crate::alarms::Phase;
 use crate::clock::Now;
 use crate::connections::serve_http;
@@ -36,7 +36,7 @@ use crate::monitor::{Monitor, SourceCheck};
 use crate::notify::{Notifications, Severity};
 use crate::status::Status;
 use crate::supervisor::Supervisor;
-use crate::{backlog, grant_keeper, http, lock_keeper, milvus_watch, replicas};
+use crate::{alarm_watch, backlog, grant_keeper, http, lock_keeper, milvus_watch, replicas};
 
 /// Time for pending notifications when the agent ends.
 const LAST_NOTICES_LIMIT: Duration = Duration::from_secs(5);
@@ -124,7 +124,7 @@ impl Agent {
         reporter: Reporter,
         stop: impl Future<Output = ()> + Send + 'static,
     ) -> Result<()> {
-        self.run_until(Box::new(ready), reporter, Stopped::when(stop)).await
+        self.run_until(Box::new(ready), reporter, tokio::spawn(stop).map(drop).boxed().shared()).await
     }
 
     #[boxed(?Send)]
@@ -137,31 +137,23 @@ impl Agent {
         let reporter = observing(reporter, agent.clone(), ready);
         let (notices, delivered) =
             Notifications::begin(&config.agent.notify, archive.to_string(), &agent.status, &reporter);
-        let watch = AlarmWatch {
-            agent: agent.clone(),
-            section: config.agent.clone(),
-            config_word,
-            path: state_file::path(&config, "alarms", &archive),
-            notices: notices.clone(),
-            reporter: reporter.clone(),
-        };
+        let notified = state_file::path(&config, "alarms", &archive);
         let reporter = notifying(reporter, notices.clone());
-        let AgentHandle { status, monitor, .. } = agent.clone();
         let supervisor = Supervisor {
             config: config.clone(),
             options,
             reporter: reporter.clone(),
-            agent,
+            agent: agent.clone(),
             notices: notices.clone(),
             stopped,
         };
         let outcome = tokio::select! {
             outcome = supervisor.run(history) => outcome,
-            never = watch.run() => match never {},
-            never = milvus_watch::watch(&config, &status, &reporter) => match never {},
-            never = backlog::keep_note(&config, &status) => match never {},
+            never = alarm_watch::watch(&config, &config_word, &notified, &agent, &notices, &reporter) => match never {},
+            never = milvus_watch::watch(&config, &agent.status, &reporter) => match never {},
+            never = backlog::keep_note(&config, &agent.status) => match never {},
             never = lock_keeper::keep_locks(&config, &reporter) => match never {},
-            never = grant_keeper::keep_grants(&config, &monitor, &notices, &reporter) => match never {},
+            never = grant_keeper::keep_grants(&config, &agent.monitor, &notices, &reporter) => match never {},
         };
         drop(notices);
 
@@ -198,26 +190,4 @@ fn notifying(reporter: Reporter, notices: Notifications) -> Reporter {
 }
 
 /// Shutdown signal that several tasks can await.
-#[derive(Debug, Clone)]
-pub(crate) struct Stopped(watch::Receiver<bool>);
-
-impl Stopped {
-    fn when(stop: impl Future<Output = ()> + Send + 'static) -> Self {
-        let (sender, receiver) = watch::channel(false);
-        tokio::spawn(async move {
-            stop.await;
-            let _ = sender.send(true);
-            // keep the sender alive for tasks that subscribe later
-            std::future::pending::<()>().await;
-        });
-        Self(receiver)
-    }
-
-    pub(crate) fn is(&self) -> bool {
-        *self.0.borrow()
-    }
-
-    pub(crate) async fn wait(mut self) {
-        let _ = self.0.wait_for(|stopped| *stopped).await;
-    }
-}
+pub(crate) type Stopped = Shared<BoxFuture<'static, ()>>;

@@ -13,6 +13,7 @@ use eyrie_repository::config::Config;
 use eyrie_repository::progress::Reporter;
 use eyrie_repository::wording::plural;
 use eyrie_repository::{Error, ErrorKind, Result};
+use futures::FutureExt;
 
 use crate::alarms::Phase;
 use crate::error::AgentError;
@@ -40,7 +41,7 @@ impl Supervisor {
         let mut flushes = Flushes::new(&self.config, self.agent.status.clone());
         loop {
             let Err(error) = self.follow(&mut history, flushes.as_mut(), &retry).await else { return Ok(()) };
-            if self.stopped.is() {
+            if self.stopped.clone().now_or_never().is_some() {
                 return Ok(());
             }
 
@@ -84,8 +85,7 @@ impl Supervisor {
         options.accept_damage = self.options.accept_damage && !options.must_exist;
 
         let (handle, mut commands) = commands::channel();
-        let stop = self.stopped.clone().wait();
-        let tail = backup.run_with(Until::Stopped, &options, Some(&mut commands), stop);
+        let tail = backup.run_with(Until::Stopped, &options, Some(&mut commands), self.stopped.clone());
         tokio::select! {
             ended = tail => ended.map(drop),
             never = self.run_jobs(&backup, &handle, history) => match never {},
@@ -332,6 +332,6 @@ impl Supervisor {
 
     /// Pauses, or returns at once when the agent is stopped.
     async fn pause(&self, pause: Duration) {
-        let _ = tokio::time::timeout(pause, self.stopped.clone().wait()).await;
+        let _ = tokio::time::timeout(pause, self.stopped.clone()).await;
     }
 }

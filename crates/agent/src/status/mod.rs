@@ -17,7 +17,6 @@ use eyrie_repository::progress::{Count, Event};
 use eyrie_repository::without_milvus::WithoutMilvus;
 use serde::Serialize;
 
-pub(crate) use self::observed::ArchiveCheck;
 use self::observed::Observed;
 use crate::alarms::{Phase, ReplicaFacts};
 use crate::clock::Now;

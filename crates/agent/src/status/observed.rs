@@ -27,15 +27,6 @@ pub(super) struct Observed {
     replicas_since_ms: Option<u64>,
 }
 
-/// The result of an attempt to read the archive.
-pub(crate) struct ArchiveCheck {
-    /// `None` if the catalog has not changed, or can't be read.
-    pub summary: Option<ArchiveSummary>,
-    pub failure: Option<ArchiveFailure>,
-    /// A file that every restore of the present needs, and that does not exist.
-    pub missing: Option<Damage>,
-}
-
 impl Status {
     /// The alarms and the verdict now.
     pub fn health(&self) -> Health {
@@ -47,17 +38,24 @@ impl Status {
         self.observed().facts.has_seen_milvus = true;
     }
 
-    pub(crate) fn set_archive(&self, check: ArchiveCheck) {
-        if let Some(summary) = &check.summary {
+    /// Records an attempt to read the archive. `summary` is `None` if the catalog has not changed, or can't be read.
+    /// `missing` is a file that every restore of the present needs, and that does not exist.
+    pub(crate) fn set_archive(
+        &self,
+        summary: Option<ArchiveSummary>,
+        failure: Option<ArchiveFailure>,
+        missing: Option<Damage>,
+    ) {
+        if let Some(summary) = &summary {
             let known =
                 self.observed().facts.archive.as_ref().map(|known| known.last_drill.as_ref().map(|drill| drill.seq));
             self.adopt_drill(summary, known);
         }
         let mut observed = self.observed();
         observed.facts.is_archive_checked = true;
-        observed.facts.archive = check.summary.or(observed.facts.archive.take());
-        observed.facts.archive_failure = check.failure;
-        observed.missing = check.missing;
+        observed.facts.archive = summary.or(observed.facts.archive.take());
+        observed.facts.archive_failure = failure;
+        observed.missing = missing;
     }
 
     /// Records that the archive has not responded yet. An agent's first reading of a large catalog may take long.
@@ -84,12 +82,6 @@ impl Status {
 
     pub(crate) fn replica(&self, position: usize) -> ReplicaFacts {
         self.observed().facts.replicas.get(position).cloned().unwrap_or_default()
-    }
-
-    pub(crate) fn update_replica(&self, position: usize, change: impl FnOnce(&mut ReplicaFacts)) {
-        if let Some(replica) = self.observed().facts.replicas.get_mut(position) {
-            change(replica);
-        }
     }
 
     pub(crate) fn verified(&self, report: &Report) {
