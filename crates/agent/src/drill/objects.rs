@@ -1,14 +1,12 @@
 //! Checks that the archive has the objects of a drill: all by their sizes, and all or a sample by their contents.
 
-use std::collections::BTreeMap;
-
 use eyrie_archive::Entry;
 use eyrie_archive::index::ReferencedRange;
 use eyrie_archive::limits::{DAMAGED_NAMED_MAX, NAMED_MAX};
-use eyrie_archive::names::{self, PackId};
+use eyrie_archive::names;
 use eyrie_archive::record::DamagedFile;
+use eyrie_archive::verify::Listing;
 use eyrie_capture::maintenance::verify;
-use eyrie_paged::PagedMap;
 use eyrie_repository::archive::neighbors::{StoredObject, in_reading_order};
 use eyrie_repository::archive::relocation::CurrentIndex;
 use eyrie_repository::limits::{CHECKED_BY_LISTING_MIN, LISTED_PER_REQUEST};
@@ -27,13 +25,6 @@ pub(super) struct NeededObjects {
     entries: Box<dyn Iterator<Item = Entry>>,
 }
 
-/// The sizes of the archive's files with objects.
-#[derive(Default)]
-struct ListedFiles {
-    packs: BTreeMap<PackId, u64>,
-    singles: PagedMap<String, u64>,
-}
-
 impl NeededObjects {
     pub(super) fn of(prepared: &PreparedRestore) -> Self {
         let count = prepared.plan().objects.as_ref().map_or(0, |objects| objects.wanted);
@@ -50,8 +41,8 @@ impl Drill<'_> {
         let is_many = count - count / step >= CHECKED_BY_LISTING_MIN;
         let listed = match is_many && count * LISTED_PER_REQUEST > self.catalog.totals().objects {
             // without a listing, each object is asked for
-            true => ListedFiles::read(self.archive).await.unwrap_or_default(),
-            false => ListedFiles::default(),
+            true => list_files(self.archive).await.unwrap_or_default(),
+            false => Listing::default(),
         };
 
         let unconfirmed = entries.zip(0..).filter_map(|(entry, at): (Entry, u64)| {
@@ -59,7 +50,7 @@ impl Drill<'_> {
             report.objects += 1;
             report.objects_read += u64::from(read);
             report.object_bytes += entry.len;
-            (read || !listed.has(&entry)).then_some((entry, read))
+            (read || !listed.confirms(&entry.stored)).then_some((entry, read))
         });
         let ordered = in_reading_order(unconfirmed);
 
@@ -103,28 +94,18 @@ impl Drill<'_> {
     }
 }
 
-impl ListedFiles {
-    async fn read(archive: &Archive) -> Result<Self> {
-        let mut files = Self::default();
-        let mut listing = archive.list_object_files();
-        while let Some(file) = listing.try_next().await? {
-            match names::pack_id(&file.key) {
-                _ if file.stat.is_frozen => None,
-                Some(id) => files.packs.insert(id, file.stat.len),
-                None => files.singles.insert(file.key, file.stat.len),
-            };
-        }
-        Ok(files)
+/// The sizes of the archive's files with objects.
+async fn list_files(archive: &Archive) -> Result<Listing> {
+    let mut listed = Listing::default();
+    let mut files = archive.list_object_files();
+    while let Some(file) = files.try_next().await? {
+        match names::pack_id(&file.key) {
+            _ if file.stat.is_frozen => None,
+            Some(id) => listed.packs.insert(id, file.stat.len),
+            None => listed.files.insert(file.key, file.stat.len),
+        };
     }
-
-    /// Whether a file is listed that is as long as the object needs it.
-    fn has(&self, entry: &Entry) -> bool {
-        let stored = &entry.stored;
-        match names::packed_at(&stored.path) {
-            Some(at) => self.packs.get(&at.pack).is_some_and(|len| *len >= at.offset.saturating_add(stored.len)),
-            None => self.singles.get(stored.path.as_str()) == Some(stored.len),
-        }
-    }
+    Ok(listed)
 }
 
 async fn check_object(files: &HeldFiles, object: &StoredObject, read: bool) -> Result<()> {

@@ -219,15 +219,11 @@ impl fmt::Display for DrillReport {
 /// The path of the queue is left out: it is temporary.
 fn write_rows(f: &mut fmt::Formatter<'_>, rows: &RowsPlan) -> fmt::Result {
     writeln!(f, "  The row log has the unflushed writes up to {} ({}).", rows.until_ms, byte_size(rows.bytes))?;
-    write_collections(f, &rows.collections, |one| {
+    for one in rows.collections.iter().take(COLLECTIONS_NAMED) {
         let (inserts, deletes) = (plural(one.rows.inserts, "insert"), plural(one.rows.deletes, "delete"));
-        format!("{}: {inserts}, {deletes}", printable(&one.collection))
-    })
-}
-
-fn write_collections<T>(f: &mut fmt::Formatter<'_>, all: &[T], describe: impl Fn(&T) -> String) -> fmt::Result {
-    all.iter().take(COLLECTIONS_NAMED).try_for_each(|one| writeln!(f, "    {}", describe(one)))?;
-    match all.len().saturating_sub(COLLECTIONS_NAMED) {
+        writeln!(f, "    {}: {inserts}, {deletes}", printable(&one.collection))?;
+    }
+    match rows.collections.len().saturating_sub(COLLECTIONS_NAMED) {
         0 => Ok(()),
         more => writeln!(f, "    and {}", plural(more as u64, "more collection")),
     }
