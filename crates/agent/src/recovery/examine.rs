@@ -19,7 +19,7 @@ use eyrie_restore::whole::{FreeSpace, RestorePlan};
 use futures::TryStreamExt;
 
 use super::live::{
-    ArchiveState, BucketState, LiveStore, find_wrong_rows, has_rows, is_missing, open_bucket, read_catalog,
+    ArchiveState, LiveStore, check_bucket, find_wrong_rows, has_rows, is_missing, open_bucket, read_catalog,
 };
 use super::point::{CheckedPlan, RecoveredPoint};
 use super::signs_of_life::{find_follower, find_listener};
@@ -84,12 +84,13 @@ impl Worker {
     async fn examine_live(&self, store: &LiveStore, state: &ArchiveState, point: &StoredPointChoice) -> Result<Live> {
         let collections = store.collections();
         let has_other_collections = !collections.is_empty() && !state.is_served_by(store);
+        let row_log = state.reading.catalog.protection().row_log;
         let mut live = Live {
             collections: collections.iter().map(collection).collect(),
             roots: store.roots.clone(),
             is_running: store.is_milvus_running(),
             has_other_collections,
-            has_row_log: state.has_row_log,
+            has_row_log: row_log.is_some_and(|log| log.gap.is_none() && log.until_ms.is_some()),
             ..Live::default()
         };
 
@@ -140,12 +141,12 @@ impl Worker {
     }
 
     async fn examine_bucket(&self, live: &mut Live) {
-        match BucketState::read(&self.config).await {
-            Ok(BucketState::Missing) => {
+        match check_bucket(&self.config).await {
+            Ok(None) => {
                 live.damage =
                     Some(Damage { lines: vec!["Milvus's bucket does not exist.".into()], lacks_copies: false });
             }
-            Ok(BucketState::Checked(report)) if report.verdict == BucketVerdict::Damaged => {
+            Ok(Some(report)) if report.verdict == BucketVerdict::Damaged => {
                 let lacks_copies = report.files().any(|file| file.archived == Some(false));
                 let mut lines: Vec<String> = report.damaged.iter().map(ToString::to_string).collect();
                 if report.files().any(|file| file.class == ObjectClass::Document) {
@@ -154,7 +155,7 @@ impl Worker {
                 lines.extend(advise_on_snapshots(report.files().filter(|file| file.archived == Some(false))));
                 live.damage = Some(Damage { lines, lacks_copies });
             }
-            Ok(BucketState::Checked(report)) => live.unchecked.extend(report.unchecked),
+            Ok(Some(report)) => live.unchecked.extend(report.unchecked),
             Err(error) => live.unchecked.push(format!("Milvus's bucket cannot be read: {}", error.what())),
         }
     }
@@ -282,7 +283,7 @@ impl Worker {
         let queue_loss = state.queue_loss.clone();
         Archive {
             timeline,
-            collection_count: state.collection_count,
+            collection_count: state.summary.collections,
             folder: match &self.config.archive.url {
                 BucketUrl::File(path) => Some(path.display().to_string()),
                 _ => None,

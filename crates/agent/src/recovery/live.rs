@@ -14,7 +14,7 @@ use eyrie_platform::recover::task::Failure;
 use eyrie_repository::archive::archive_reader::KeySpace;
 use eyrie_repository::archive::running_backup::is_backup_running;
 use eyrie_repository::config::Config;
-use eyrie_repository::milvus_bucket::MilvusBucket;
+use eyrie_repository::milvus_bucket::{MilvusBucket, ROOT_DEFAULT};
 use eyrie_repository::queue::{has_checkpoints, locate_queue};
 use eyrie_repository::source::Source;
 use eyrie_repository::{Archive, Error, ErrorKind, Result};
@@ -29,9 +29,6 @@ use super::verify::Expected;
 use crate::alarms::WrongRows;
 use crate::limits::{RECOVERY_LOSS_MS, RECOVERY_POLL, RECOVERY_STORE_LIMIT};
 
-/// Milvus's default `etcd.rootPath`.
-pub(super) const DEFAULT_ROOT: &str = "by-dev";
-
 /// The keys of the running store.
 #[derive(Debug)]
 pub(super) struct LiveStore {
@@ -40,15 +37,6 @@ pub(super) struct LiveStore {
     pub roots: Vec<String>,
     /// The instance that was asked for, if the store has it.
     layout: Option<Layout>,
-}
-
-/// Milvus's bucket.
-#[derive(Debug)]
-pub(super) enum BucketState {
-    /// It does not exist.
-    Missing,
-    /// It was compared with the metadata.
-    Checked(BucketReport),
 }
 
 /// What the catalog says about losses.
@@ -60,26 +48,18 @@ pub(super) struct ArchiveState {
     pub current: TimelineId,
     /// The newest timeline that has had collections, or else the current one. Later ones are those of an emptied store.
     pub last_used: TimelineId,
-    /// The `etcd.rootPath` of its Milvus.
-    pub root: Option<String>,
-    /// The number of collections at its end.
-    pub collection_count: u64,
-    /// Their lowest IDs.
-    pub collection_ids: Vec<i64>,
+    /// The collections at its end.
+    pub summary: MilvusSummary,
     /// A large loss, unless the configuration accepts it.
     pub loss: Option<SourceLoss>,
     /// The end of a row log whose queue has recently lost messages, and the cause.
     pub queue_loss: Option<(UnixMillis, String)>,
     /// The newest revision of the current timeline.
     pub newest_revision: Option<Revision>,
-    /// When the backup last saw the source of that timeline.
-    pub seen_ms: Option<UnixMillis>,
     /// The timeline before the current one, and the cause, if the store has recently gone back to a lower revision.
     pub replaced: Option<(TimelineId, String)>,
     /// Whether an agent has written within the last minute.
     pub was_just_written: bool,
-    /// Whether the writes that Milvus has not flushed are being archived.
-    pub has_row_log: bool,
 }
 
 impl LiveStore {
@@ -146,20 +126,6 @@ impl LiveStore {
     }
 }
 
-impl BucketState {
-    /// Compares Milvus's bucket with the running store.
-    ///
-    /// # Errors
-    /// One of them cannot be read.
-    #[boxed]
-    pub(super) async fn read(config: &Config) -> Result<Self> {
-        if is_missing(&open_bucket(config)?).await? {
-            return Ok(Self::Missing);
-        }
-        Ok(Self::Checked(live::check_configured(config).await?))
-    }
-}
-
 impl ArchiveState {
     /// Reads the catalog.
     ///
@@ -170,7 +136,6 @@ impl ArchiveState {
         let reading = Archive::open(config, &Identities::default())?.read_recent_catalog().await?;
         let catalog = &reading.catalog;
         let last_used = find_last_used(catalog);
-        let summary = summarize_end(last_used);
 
         // a restore by Eyrie raises the revision above all archived ones
         let current = catalog.current();
@@ -180,16 +145,12 @@ impl ArchiveState {
         let earlier = earlier.filter(|line| is_recent && first < line.newest_revision());
         Ok(Self {
             newest_revision: current.newest_revision(),
-            seen_ms: current.seen.map(|seen| seen.at_ms),
             replaced: earlier.map(|line| (line.id, current.why.clone())),
             current: catalog.current().id,
             last_used: last_used.id,
-            root: last_used.source.milvus_roots.first().cloned(),
-            collection_count: summary.as_ref().map_or(0, |summary| summary.collections),
-            collection_ids: summary.map(|summary| summary.ids).unwrap_or_default(),
+            summary: summarize_end(last_used).unwrap_or_default(),
             loss: if config.keeps_before_loss() { catalog.source_loss() } else { None },
             queue_loss: find_queue_loss(catalog),
-            has_row_log: catalog.protection().row_log.is_some_and(|log| log.gap.is_none() && log.until_ms.is_some()),
             was_just_written: is_backup_running(catalog),
             reading,
         })
@@ -197,7 +158,8 @@ impl ArchiveState {
 
     /// The root path of the Milvus to recover.
     pub(super) fn choose_root<'a>(&'a self, config: &'a Config) -> &'a str {
-        config.milvus_root().or(self.root.as_deref()).unwrap_or(DEFAULT_ROOT)
+        let archived = find_last_used(&self.reading.catalog).source.milvus_roots.first();
+        config.milvus_root().or(archived.map(String::as_str)).unwrap_or(ROOT_DEFAULT)
     }
 
     /// Whether a store is the archived one. A restored copy has the same collections, but a raised revision.
@@ -209,8 +171,20 @@ impl ArchiveState {
 
     /// Whether a store has one of the archived collections, or there are none.
     pub(super) fn is_served_by(&self, store: &LiveStore) -> bool {
-        self.collection_ids.is_empty() || store.collections().iter().any(|one| self.collection_ids.contains(&one.id))
+        self.summary.ids.is_empty() || store.collections().iter().any(|one| self.summary.ids.contains(&one.id))
     }
+}
+
+/// Compares Milvus's bucket with the running store; `None` if the bucket does not exist.
+///
+/// # Errors
+/// One of them cannot be read.
+#[boxed]
+pub(super) async fn check_bucket(config: &Config) -> Result<Option<BucketReport>> {
+    if is_missing(&open_bucket(config)?).await? {
+        return Ok(None);
+    }
+    Ok(Some(live::check_configured(config).await?))
 }
 
 /// See [`ArchiveState::last_used`].
@@ -284,31 +258,17 @@ pub async fn heal_bucket(
     label: &str,
     reporter: &Reporter,
 ) -> Result<(HealReport, Option<String>)> {
-    let report = prepare_heal(config, identities, (label, None), reporter).await?.run(reporter).await?;
+    let report = prepare_heal(config, identities, label, None, reporter).await?.run(reporter).await?;
     Ok((report, replaced::find(&open_bucket(config)?, label).await?))
 }
 
-/// Copies one share of the files that [`heal_bucket`] would. Returns their number.
-///
-/// # Errors
-/// As [`heal_bucket`].
+/// Plans the copies, and keeps the content of the files of this share that they replace.
 #[boxed]
-pub(super) async fn heal_share(
+pub(super) async fn prepare_heal(
     config: &Config,
     identities: &Identities,
     label: &str,
-    share: Shard,
-    reporter: &Reporter,
-) -> Result<u64> {
-    let prepared = prepare_heal(config, identities, (label, Some(share)), reporter).await?;
-    prepared.copy_only(|path| share.has_key(path.as_bytes()), reporter).await
-}
-
-/// Plans the copies, and keeps the content of the files of this share that they replace.
-async fn prepare_heal(
-    config: &Config,
-    identities: &Identities,
-    (label, share): (&str, Option<Shard>),
+    share: Option<Shard>,
     reporter: &Reporter,
 ) -> Result<PreparedHeal> {
     let milvus = open_bucket(config)?;

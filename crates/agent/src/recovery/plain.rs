@@ -11,7 +11,7 @@ use eyrie_platform::recover::task::{Order, PROTOCOL, Rehearsed, StoredPointChoic
 use eyrie_platform::recover::{Diagnosis, Host, Options, Step};
 use eyrie_repository::config::{Config, QueueConfig};
 use eyrie_repository::findings::Warning;
-use eyrie_repository::milvus_bucket::MilvusBucket;
+use eyrie_repository::milvus_bucket::{MilvusBucket, ROOT_DEFAULT};
 use eyrie_repository::{Archive, Error, RequestedPoint, Result};
 use eyrie_restore::limits::BUMP_REVISION;
 use eyrie_restore::whole::{
@@ -20,7 +20,7 @@ use eyrie_restore::whole::{
 };
 use eyrie_text::{advice, command};
 
-use super::live::{ArchiveState, DEFAULT_ROOT, open_bucket};
+use super::live::{ArchiveState, open_bucket};
 use super::old_topics::OldTopics;
 use super::point::parse_point;
 use super::signs_of_life::find_data_dir;
@@ -152,7 +152,7 @@ pub async fn rehearse_plain(config: &Config, archive: &Archive) -> Result<Rehear
         rocksmq: rocksmq_of(config),
         ..StoredPointChoice::default()
     };
-    let root = config.milvus_root().unwrap_or(DEFAULT_ROOT);
+    let root = config.milvus_root().unwrap_or(ROOT_DEFAULT);
     let findings = create_worker(config, archive, root, (&[], Duration::ZERO), &point).examine(&point).await?;
     if let Some(Err(failure)) = findings.preview.clone() {
         return Err(invalid(failure.what).advise(failure.next));

@@ -128,7 +128,7 @@ pub(super) async fn find_follower(
     reporter: &Reporter,
 ) -> Result<Option<String>> {
     let began_ms = UnixMillis::now();
-    let (mut known_ms, mut changed_at) = (state.seen_ms, None);
+    let (mut known_ms, mut changed_at) = (state.reading.catalog.current().seen.map(|seen| seen.at_ms), None);
     let mut is_announced = false;
     let (archive, mut reading) = (Archive::open(config, &Identities::default())?, state.reading.clone());
     loop {

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use super::data_dir::has_store;
 use super::first_backup::take_share;
 use super::live::{
-    BucketState, LiveStore, find_writer, find_wrong_rows, heal_bucket, heal_share, open_bucket, read_catalog,
+    LiveStore, check_bucket, find_writer, find_wrong_rows, heal_bucket, open_bucket, prepare_heal, read_catalog,
 };
 use super::replay::Replay;
 use super::secrets::check_secrets;
@@ -95,16 +95,18 @@ impl Worker {
                 Value::Null
             }
             Task::ArchiveRows => {
-                json!(
-                    archive_rows(&self.config, &self.order.root, self.timeout()).await.err().map(|why| why.to_string())
-                )
+                let archived = archive_rows(&self.config, &self.order.root, self.timeout()).await;
+                json!(archived.err().map(|why| why.to_string()))
             }
             Task::Heal { label } => json!(self.heal(label).await?),
             Task::CopyShare { point, label, number, count } => {
                 let share = parse_shard(*number, *count)?;
                 let objects_copied = match point {
                     Some(point) => self.point(point)?.restore_share(share, label).await?,
-                    None => heal_share(&self.config, &self.identities, label, share, &self.reporter).await?,
+                    None => {
+                        let heal = prepare_heal(&self.config, &self.identities, label, Some(share), &self.reporter);
+                        heal.await?.copy_only(|path| share.has_key(path.as_bytes()), &self.reporter).await?
+                    }
                 };
                 self.reporter.info(format!("copied {}", plural(objects_copied, "object")));
                 json!(Written { objects_copied, ..Written::default() })
@@ -212,14 +214,14 @@ impl Worker {
     /// Milvus counts the rows of a collection that is not loaded without looking at its files. Those that cannot load are
     /// removed from `collections`, so that nothing waits for them.
     async fn find_damage(&self, collections: &mut Vec<Expected>) -> Vec<String> {
-        match BucketState::read(&self.config).await {
-            Ok(BucketState::Checked(report)) => {
+        match check_bucket(&self.config).await {
+            Ok(Some(report)) => {
                 for damaged in report.damaged.iter().filter(|damaged| damaged.cannot_load) {
                     collections.retain(|collection| damaged.id.is_none_or(|id| id.0 != collection.id));
                 }
                 report.damaged.iter().map(ToString::to_string).collect()
             }
-            Ok(BucketState::Missing) => vec!["Milvus's bucket does not exist".to_owned()],
+            Ok(None) => vec!["Milvus's bucket does not exist".to_owned()],
             Err(error) => vec![format!("Milvus's bucket cannot be checked: {}", error.what())],
         }
     }
