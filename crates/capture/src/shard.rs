@@ -7,7 +7,6 @@ use eyrie_repository::archive::catalog::OpenOptions;
 use eyrie_repository::archive::index::read_index;
 use eyrie_repository::config::invalid;
 use eyrie_repository::{Archive, Result, Unguarded};
-use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use crate::limits::PACK_FROM_DEFAULT;
@@ -22,21 +21,12 @@ impl BackupJob {
     ///
     /// # Errors
     /// The archive has a backup, or one is running; the source or a bucket failed. The next run continues.
+    #[boxed(?Send)]
     pub async fn run_shard(
         &self,
         shard: Shard,
         options: &OpenOptions,
-        stop: impl Future<Output = ()> + Send,
-    ) -> Result<ShardSummary> {
-        self.run_shard_until(shard, options, &mut stop.boxed()).await
-    }
-
-    #[boxed(?Send)]
-    async fn run_shard_until(
-        &self,
-        shard: Shard,
-        options: &OpenOptions,
-        stop: &mut BoxFuture<'_, ()>,
+        mut stop: BoxFuture<'static, ()>,
     ) -> Result<ShardSummary> {
         let Some(milvus) = &self.milvus else {
             return Err(invalid("--shard copies a share of Milvus's objects, but Milvus's bucket is not set")
@@ -44,7 +34,7 @@ impl BackupJob {
         };
         let (references, index, format) = tokio::select! {
             begun = self.begin_shard(options) => begun?,
-            () = &mut *stop => return Ok(ShardSummary::default()),
+            () = &mut stop => return Ok(ShardSummary::default()),
         };
 
         let job = ShardJob {
@@ -56,7 +46,7 @@ impl BackupJob {
             format,
             reporter: &self.reporter,
         };
-        job.run(references, index, stop).await
+        job.run(references, index, &mut stop).await
     }
 
     /// Checks the settings as a backup does. Returns what Milvus references, what an interrupted backup has recorded,

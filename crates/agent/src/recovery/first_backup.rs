@@ -19,7 +19,7 @@ use eyrie_repository::{ErrorKind, Result};
 pub(super) async fn take_share(config: &Config, shard: Shard, reporter: &Reporter) -> Result<Taken> {
     let backup = BackupJob::open(config.clone(), as_work(reporter.clone())).await?;
     let options = backup.archive.writer_options();
-    let ended = backup.run_shard(shard, &options, std::future::pending()).await;
+    let ended = backup.run_shard(shard, &options, Box::pin(std::future::pending())).await;
     match ended {
         Ok(done) => Ok(Taken {
             objects: done.objects,

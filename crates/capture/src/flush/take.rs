@@ -9,7 +9,6 @@ use eyrie_repository::archive::catalog::OpenOptions;
 use eyrie_repository::config::invalid;
 use eyrie_repository::progress::Reporter;
 use eyrie_repository::wording::plural;
-use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use serde::Serialize;
 
@@ -48,19 +47,11 @@ type Proof = (TimelineId, Revision);
 ///
 /// # Errors
 /// `milvus.address` is not set, or as [`BackupJob::run`].
+#[boxed(?Send)]
 pub async fn take(
     backup: &BackupJob,
     options: &OpenOptions,
-    stop: impl Future<Output = ()> + Send,
-) -> Result<(RunSummary, FlushReport)> {
-    take_until(backup, options, &mut stop.boxed()).await
-}
-
-#[boxed(?Send)]
-async fn take_until(
-    backup: &BackupJob,
-    options: &OpenOptions,
-    stop: &mut BoxFuture<'_, ()>,
+    stop: BoxFuture<'static, ()>,
 ) -> Result<(RunSummary, FlushReport)> {
     let Some(section) = backup.config.milvus.as_ref().filter(|section| section.address.is_some()) else {
         return Err(invalid("--flush needs Milvus's bucket and address")

@@ -2,7 +2,6 @@
 //! where the archive ends. If the source has compacted the following revisions, there is a gap, and a full snapshot
 //! follows.
 
-use std::future::Future;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use async_recursion::async_recursion as boxed;
@@ -22,16 +21,8 @@ use crate::snapshot::BackupJob;
 /// # Errors
 /// No run has watched the source yet, a retry would not help (see `retry_policy`), or the last changes could not be
 /// stored when stopping. What was recorded is complete.
-pub async fn follow(
-    backup: BackupJob,
-    options: OpenOptions,
-    stop: impl Future<Output = ()> + Send,
-) -> Result<RunSummary> {
-    follow_until(backup, options, &mut stop.boxed()).await
-}
-
 #[boxed]
-async fn follow_until(backup: BackupJob, mut options: OpenOptions, stop: &mut BoxFuture<'_, ()>) -> Result<RunSummary> {
+pub async fn follow(backup: BackupJob, mut options: OpenOptions, stop: BoxFuture<'static, ()>) -> Result<RunSummary> {
     let stop = stop.shared();
     let (config, reporter) = (backup.config.clone(), backup.reporter.clone());
     let mut retry = RetryPolicy::default();
