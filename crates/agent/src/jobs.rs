@@ -9,7 +9,7 @@ use eyrie_capture::maintenance::expire::{CHOOSE_POLICY, ExpiryResult, SettledExp
 use eyrie_capture::maintenance::locks;
 use eyrie_capture::maintenance::repair_from::repair_pack_contents;
 use eyrie_capture::maintenance::verify::slices::{Pass, Slice};
-use eyrie_capture::maintenance::verify::{self, CheckDepth, Options, Report};
+use eyrie_capture::maintenance::verify::{self, CheckDepth, Report};
 use eyrie_capture::snapshot::BackupJob;
 use eyrie_capture::tail::commands::TailHandle;
 use eyrie_milvus_backup::scheduled::{self, ScheduledRun};
@@ -292,8 +292,7 @@ impl JobRun<'_> {
     }
 
     async fn verify(&self, check_depth: CheckDepth) -> Result<JobReport, AgentError> {
-        let options = Options { check_depth, ..Options::default() };
-        let report = verify::verify(&self.backup.archive, &options, &self.backup.reporter).await?;
+        let report = verify::verify(&self.backup.archive, check_depth, &self.backup.reporter).await?;
         self.record_and_repair(&report).await?;
         match report.describe_unseen() {
             Some(why) if !report.is_damaged() => Err(AgentError::Unfinished(why)),

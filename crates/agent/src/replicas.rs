@@ -12,7 +12,7 @@ use eyrie_capture::maintenance::locks;
 use eyrie_capture::maintenance::repair_from::repair_pack_contents;
 use eyrie_capture::maintenance::replica::{Copier, CopyReport};
 use eyrie_capture::maintenance::verify::slices::{Pass, Slice};
-use eyrie_capture::maintenance::verify::{self, CheckDepth, Options, Report};
+use eyrie_capture::maintenance::verify::{self, CheckDepth, Report};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter as CopyReporter;
@@ -253,8 +253,7 @@ impl ReplicaKeeper {
 
     /// Copies continue while the files are read. The next one repairs the damage that is recorded here.
     async fn verify(&self, replica: &Archive, depth: CheckDepth, copier: &Mutex<Copier>) -> Result<(), AgentError> {
-        let options = Options { check_depth: depth, ..Options::default() };
-        let report = verify::verify(replica, &options, &Reporter::none()).await?;
+        let report = verify::verify(replica, depth, &Reporter::none()).await?;
         self.record(replica, &report, copier).await?;
         check_complete(&report)
     }

@@ -33,7 +33,7 @@ use serde::Serialize;
 use self::round::{ObjectState, Round};
 use super::expire::{self, ExpiryResult};
 use super::requests::append_results;
-use super::verify;
+use super::verify::{CheckDepth, verify};
 
 /// Time after which files that were damaged in the origin are read again.
 const UNUSABLE_RETRY_AFTER: Duration = Duration::from_secs(600);
@@ -174,8 +174,8 @@ impl Copier {
     async fn record_lost_files(&mut self, reporter: &Reporter) -> Result<()> {
         self.fault.iter().for_each(|fault| reporter.warn(format!("{fault}; checking all files of the replica now")));
         let replica = Archive::of_writer(&self.replica, &self.options);
-        let options = verify::Options { check_depth: verify::CheckDepth::Structure, ..verify::Options::default() };
-        let report = verify::verify(&replica, &options, &progress::Reporter::none()).await.map_err(about_replica)?;
+        let report =
+            verify(&replica, CheckDepth::Structure, &progress::Reporter::none()).await.map_err(about_replica)?;
         self.record(report.records()).await
     }
 

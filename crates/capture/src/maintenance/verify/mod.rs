@@ -70,29 +70,20 @@ impl CheckDepth {
     }
 }
 
-/// Options of a verification.
-#[derive(Debug, Clone, Default)]
-pub struct Options {
-    /// How thoroughly to check.
-    pub check_depth: CheckDepth,
-    /// The full snapshots of the chains to verify; empty: all chains.
-    pub fulls: Vec<Seq>,
-}
-
 /// Verifies an archive. Changes nothing; see [`record`].
 ///
 /// # Errors
 /// There is no archive, it has no readable start, or its bucket does not respond.
 #[boxed(?Send)]
-pub async fn verify(archive: &Archive, options: &Options, reporter: &Reporter) -> Result<Report> {
-    verify_state(archive, options, None, reporter).await
+pub async fn verify(archive: &Archive, depth: CheckDepth, reporter: &Reporter) -> Result<Report> {
+    verify_state(archive, depth, None, reporter).await
 }
 
-/// `coverage` takes the place of the options' depth.
+/// `coverage` takes the place of `depth`.
 #[boxed(?Send)]
 async fn verify_state(
     archive: &Archive,
-    options: &Options,
+    depth: CheckDepth,
     coverage: Option<Coverage>,
     reporter: &Reporter,
 ) -> Result<Report> {
@@ -103,9 +94,9 @@ async fn verify_state(
     let Reading { catalog, mut damage } = archive.read_catalog().await?;
     let mut seen = Findings::default();
     seen.known.extend(catalog.damaged().map(|(path, _)| path.clone()));
-    let reads_all = coverage.as_ref().map_or(options.check_depth == CheckDepth::Data, |of| {
-        !matches!(of, Coverage::Shard(_) | Coverage::Suspects(_))
-    });
+    let reads_all = coverage
+        .as_ref()
+        .map_or(depth == CheckDepth::Data, |of| !matches!(of, Coverage::Shard(_) | Coverage::Suspects(_)));
     let older = if reads_all { OlderRecords::Read } else { OlderRecords::Listed };
     for one in (RecordCheck { bucket, catalog: &catalog, seen: &mut seen }).run(archive.pinned(), older).await? {
         if !damage.contains(&one) {
@@ -114,8 +105,8 @@ async fn verify_state(
     }
 
     let index = check::index(bucket, &catalog, &mut seen).await;
-    let coverage = coverage.unwrap_or_else(|| options.check_depth.coverage(index.len()));
-    let (mut plan, listing) = plan_checks(bucket, &catalog, &index, options, coverage.clone()).await?;
+    let coverage = coverage.unwrap_or_else(|| depth.coverage(index.len()));
+    let (mut plan, listing) = plan_checks(bucket, &catalog, &index, coverage.clone()).await?;
     let mut report = Report::of(&catalog, &plan, index.len() as u64);
     if seen.index_is_whole {
         report.notes.extend(find_inconsistency(bucket, &catalog, &index).await?);
@@ -162,14 +153,12 @@ async fn plan_checks(
     bucket: &Bucket,
     catalog: &Catalog,
     index: &Index,
-    options: &Options,
     coverage: Coverage,
 ) -> Result<(VerifyPlan, Listing)> {
     let reads_all = matches!(coverage, Coverage::Data | Coverage::Shard(_));
     let listing = if reads_all { Listing::default() } else { listing::list_files(bucket).await? };
 
-    let all = || catalog.fulls().iter().map(|(_, full)| full.seq).collect();
-    let fulls: Vec<Seq> = if options.fulls.is_empty() { all() } else { options.fulls.clone() };
+    let fulls: Vec<Seq> = catalog.fulls().iter().map(|(_, full)| full.seq).collect();
     let (catalog, index) = (catalog.clone(), index.clone());
     compute(move || (verify_plan(&catalog, &index, &listing, &fulls, &coverage), listing)).await
 }

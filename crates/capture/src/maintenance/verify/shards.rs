@@ -17,7 +17,7 @@ use eyrie_repository::progress::Reporter;
 use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
 use eyrie_text::{advice, command};
 
-use super::{CheckDepth, Options, Report, verify_state};
+use super::{CheckDepth, Report, verify_state};
 use crate::limits::FINDINGS_LISTED_MAX;
 
 /// Shards that the error of the final step names.
@@ -40,8 +40,7 @@ pub async fn verify_shard(archive: &Archive, shard: Shard, reporter: &Reporter) 
     bucket.put(&name(shard), "{}").await?;
 
     let began_ms = UnixMillis::now();
-    let options = Options { check_depth: CheckDepth::Data, ..Options::default() };
-    let mut report = verify_state(archive, &options, Some(Coverage::Shard(shard)), reporter).await?;
+    let mut report = verify_state(archive, CheckDepth::Data, Some(Coverage::Shard(shard)), reporter).await?;
     // one shard says nothing about a point in time
     report.verdicts.clear();
     report.addenda.clear();
@@ -81,10 +80,9 @@ pub async fn finish(archive: &Archive, count: u32, reporter: &Reporter) -> Resul
     }
 
     let Some(done) = ShardsDone::of(&results) else { return Err(incomplete(&catalog, count, &faults)) };
-    let options = Options { check_depth: CheckDepth::Data, ..Options::default() };
     let shard_bytes = done.bytes;
     let archive = archive.expecting(Some(catalog.head()));
-    let mut report = verify_state(&archive, &options, Some(Coverage::AfterShards(done)), reporter).await?;
+    let mut report = verify_state(&archive, CheckDepth::Data, Some(Coverage::AfterShards(done)), reporter).await?;
     report.bytes = report.bytes.saturating_add(shard_bytes);
     Ok(report)
 }

@@ -27,7 +27,7 @@ use super::check::{self, CheckResult};
 use super::findings::Findings;
 use super::packs::check_pack;
 use super::progress::{ProgressStore, is_of_history, is_recent};
-use super::{Options, Report, verify_state};
+use super::{CheckDepth, Report, verify_state};
 use crate::limits::{FINDINGS_LISTED_MAX, PACKS_READ_AT_ONCE, PASS_SAVED_EVERY};
 use crate::maintenance::compute;
 use crate::maintenance::index_changes::find_inconsistency;
@@ -123,7 +123,7 @@ impl Pass {
         if is_last {
             progress.suspects.extend(suspects);
             let coverage = Coverage::AfterSlices(progress.clone());
-            let found = verify_state(archive, &Options::default(), Some(coverage), reporter).await?;
+            let found = verify_state(archive, CheckDepth::Structure, Some(coverage), reporter).await?;
             failure = found.describe_unseen().filter(|_| !found.is_damaged());
             // an index that was repaired meanwhile has objects which the plan lacked
             is_last = queue.is_index_whole || found.is_damaged();
@@ -273,7 +273,7 @@ async fn examine(
     reporter: &Reporter,
 ) -> Result<Report> {
     let coverage = Coverage::Suspects(suspects.clone());
-    let report = verify_state(archive, &Options::default(), Some(coverage), reporter).await?;
+    let report = verify_state(archive, CheckDepth::Structure, Some(coverage), reporter).await?;
     progress.suspects.extend(report.damaged_packs().iter().map(|pack| names::pack(*pack)));
     if !report.unseen.is_empty() {
         progress.suspects.extend(suspects);
