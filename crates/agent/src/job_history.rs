@@ -14,8 +14,9 @@ use crate::jobs::Job;
 use crate::limits::{DAMAGED_BUCKET_RECHECK_MS, JOB_RETRY_FIRST, JOB_RETRY_MAX};
 
 /// Result of a job's last run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
 pub enum JobResult {
     /// The job has not run yet.
     #[default]
@@ -34,13 +35,7 @@ pub enum JobResult {
 impl JobResult {
     /// Name used in metrics.
     pub fn word(self) -> &'static str {
-        match self {
-            Self::Never => "never",
-            Self::Ok => "ok",
-            Self::Damaged => "damaged",
-            Self::Failed => "failed",
-            Self::Unknown => "unknown",
-        }
+        self.into()
     }
 }
 

@@ -32,7 +32,8 @@ use crate::status::{Status, drill_result};
 const POSTPONE_AFTER: Duration = Duration::from_secs(10);
 
 /// A scheduled job.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Job {
     /// Takes a full snapshot.
     Full,
@@ -67,16 +68,7 @@ impl Job {
 
     /// Name used in configuration, metrics and state files.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Full => "full",
-            Self::Reconcile => "reconcile",
-            Self::Verify => "verify",
-            Self::VerifyData => "verify-data",
-            Self::Expire => "expire",
-            Self::Drill => "drill",
-            Self::Logical => "logical",
-            Self::Bucket => "bucket",
-        }
+        self.into()
     }
 
     /// Whether it can be stopped while it runs. Retention must complete the deletions that it has recorded.

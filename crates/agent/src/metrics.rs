@@ -4,6 +4,7 @@ use eyrie_archive::Completeness;
 use eyrie_archive::record::Drilled;
 use eyrie_text::build;
 use prometheus::{Gauge, GaugeVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
+use strum::VariantArray;
 
 use crate::alarms::{AlarmKind, Facts, Health, ReplicaStatus};
 use crate::job_history::{JobResult, JobState};
@@ -143,7 +144,7 @@ impl Metrics {
         let health = Health::of(facts);
         self.healthy.set(health.is_healthy.into());
         self.damaged.set(facts.damage.as_ref().map_or(0, |damage| i64::try_from(damage.files).unwrap_or(i64::MAX)));
-        for kind in AlarmKind::ALL {
+        for &kind in AlarmKind::VARIANTS {
             let is_active = health.alarms.iter().any(|alarm| alarm.kind == kind);
             self.alarms.with_label_values(&[kind.name().as_str(), kind.level().name()]).set(is_active.into());
         }

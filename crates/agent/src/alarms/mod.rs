@@ -18,6 +18,7 @@ use std::borrow::Cow;
 
 use eyrie_archive::Protection;
 use serde::{Deserialize, Serialize};
+use strum::{IntoStaticStr, VariantArray};
 
 pub(crate) use self::facts::{ArchiveFailure, ArchiveSummary, Damage, Facts, JobFacts, JobQueue, Phase, WaitingJob};
 pub use self::facts::{CriticalFinding, SourceReport};
@@ -81,8 +82,9 @@ pub struct Alarm {
 }
 
 /// How bad an alarm is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum Level {
     /// The backup works, but an operator should look.
     Warning,
@@ -91,7 +93,7 @@ pub enum Level {
 }
 
 /// The kinds of alarms, the worst first. A cause comes before its consequences.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, VariantArray)]
 #[serde(rename_all = "snake_case")]
 pub enum AlarmKind {
     /// The archive's catalog is gone.
@@ -159,41 +161,6 @@ pub enum AlarmKind {
 }
 
 impl AlarmKind {
-    /// All kinds.
-    pub(crate) const ALL: [Self; 31] = [
-        Self::ArchiveEmptied,
-        Self::ArchiveUnreachable,
-        Self::MilvusMoved,
-        Self::Damaged,
-        Self::BucketDamaged,
-        Self::ObjectsMissing,
-        Self::Stopped,
-        Self::SourceUnreachable,
-        Self::SourceEmptied,
-        Self::CollectionUnnamed,
-        Self::RowsStoredWrongly,
-        Self::RestoreIncomplete,
-        Self::NeverBackedUp,
-        Self::Behind,
-        Self::DrillFailed,
-        Self::ClusterCritical,
-        Self::JobsLate,
-        Self::JobFailed,
-        Self::WritesLost,
-        Self::RestoreUnverified,
-        Self::SourceLostData,
-        Self::HistoryDamaged,
-        Self::MetadataOnly,
-        Self::QueueNotArchived,
-        Self::FlushFailed,
-        Self::RowsBehind,
-        Self::ReplicaBehind,
-        Self::ReplicaDamaged,
-        Self::ReplicaJobFailed,
-        Self::LogicalIncomplete,
-        Self::Unverified,
-    ];
-
     /// Its name in JSON and in metrics.
     pub fn name(self) -> String {
         serde_json::to_value(self).ok().and_then(|name| name.as_str().map(str::to_owned)).unwrap_or_default()
@@ -271,10 +238,7 @@ struct NoticeTexts {
 impl Level {
     /// Its name in JSON and in metrics.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Warning => "warning",
-            Self::Critical => "critical",
-        }
+        self.into()
     }
 }
 

@@ -191,7 +191,7 @@ fn events(tracker: &mut NoticeTracker, states: &[(Facts, u64)]) -> Vec<&'static 
 
 #[test]
 fn each_cause_raises_its_alarm_alone_with_one_notice_at_each_end() {
-    for kind in AlarmKind::ALL {
+    for &kind in AlarmKind::VARIANTS {
         let facts = cause_of(kind);
         assert_eq!(kinds(&facts), [kind]);
         assert_eq!(Health::of(&facts).is_healthy, kind.level() == Level::Warning, "{kind:?}");

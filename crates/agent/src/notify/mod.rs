@@ -49,8 +49,9 @@ pub(crate) struct Notice {
 }
 
 /// Severity of a notification.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, strum::Display)]
 #[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
 pub(crate) enum Severity {
     /// A success or a recovery.
     Info,

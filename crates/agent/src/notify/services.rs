@@ -45,10 +45,7 @@ impl Service {
         url.set_fragment(None);
         let text = eyrie_text::hide_secrets(&format!(
             "Eyrie, {}: {}\nArchive {}, agent {}",
-            name_severity(notice.severity),
-            notice.text,
-            notice.archive,
-            notice.host
+            notice.severity, notice.text, notice.archive, notice.host
         ));
 
         Ok(match self {
@@ -119,18 +116,10 @@ fn prepare_event(url: &mut Url, notice: &Notice, text: &str) -> Result<Value, Ag
         "payload": {
             "summary": text.chars().take(SUMMARY_CHARS_MAX).collect::<String>(),
             "source": notice.host,
-            "severity": name_severity(notice.severity),
+            "severity": notice.severity,
             "class": notice.event,
         },
     }))
-}
-
-fn name_severity(severity: Severity) -> &'static str {
-    match severity {
-        Severity::Info => "info",
-        Severity::Warning => "warning",
-        Severity::Critical => "critical",
-    }
 }
 
 fn sign(key: &str, message: &str) -> String {
