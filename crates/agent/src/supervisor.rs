@@ -67,7 +67,7 @@ impl Supervisor {
     fn ended(&self, error: Error, has_worked: bool) -> Error {
         let error = match error.kind {
             ErrorKind::WriterActive if !has_worked => return error,
-            ErrorKind::WriterActive => Error::new(ErrorKind::TakenOver, error.what()),
+            ErrorKind::WriterActive => Error::new(ErrorKind::TakenOver, error.what()).caused_by(error),
             _ => error,
         };
         self.notices.send("agent-ended", Severity::Critical, error.to_string(), None);

@@ -17,6 +17,7 @@ impl DrillRequest {
     pub fn scheduled(config: &Config, loss: Option<SourceLoss>) -> Result<Self> {
         let program = std::env::current_exe().map_err(|error| {
             Error::new(ErrorKind::Internal, format!("cannot find the path of the eyrie program: {error}"))
+                .caused_by(error)
         })?;
         let scratch = config.agent.drill_scratch.clone().unwrap_or_else(|| config.temp_dir());
         let invocation = Invocation::new(config, Renderer::untyped(Operation::Drill, &[]));

@@ -30,7 +30,9 @@ impl Replay {
 
     /// The form for the journal.
     pub(super) fn pack(&self) -> Result<Value> {
-        pack(self).map_err(|cause| Error::new(ErrorKind::Internal, format!("cannot compress the replay: {cause}")))
+        pack(self).map_err(|cause| {
+            Error::new(ErrorKind::Internal, format!("cannot compress the replay: {cause}")).caused_by(cause)
+        })
     }
 
     /// Also reads the plain JSON that journals of release 0.2.0 have.
@@ -38,6 +40,7 @@ impl Replay {
         unpack(stored).map_err(|cause| {
             Error::new(ErrorKind::Request, format!("the recovery's journal is damaged: {cause}"))
                 .advise("pass --start-over")
+                .caused_by(cause)
         })
     }
 }

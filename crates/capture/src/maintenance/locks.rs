@@ -85,7 +85,7 @@ pub async fn extend(archive: &Archive, lock: ObjectLock, reporter: &Reporter) ->
     let mut refused = 0;
     for folder in FOLDERS {
         let mut outcomes = extend_folder(bucket, folder, lock, &pass, last.as_ref());
-        while let Some(is_locked) = outcomes.try_next().await.map_err(|error| not_extended(&error))? {
+        while let Some(is_locked) = outcomes.try_next().await.map_err(not_extended)? {
             files += 1;
             refused += u64::from(!is_locked);
             reporter.done(1, 0);
@@ -95,8 +95,9 @@ pub async fn extend(archive: &Archive, lock: ObjectLock, reporter: &Reporter) ->
         return Err(not_changed(refused));
     }
 
-    let json = serde_json::to_vec(&pass).map_err(|cause| Error::new(ErrorKind::Internal, cause.to_string()))?;
-    bucket.put(LAST_PASS, json).await.map_err(|error| not_extended(&error))?;
+    let json = serde_json::to_vec(&pass)
+        .map_err(|cause| Error::new(ErrorKind::Internal, cause.to_string()).caused_by(cause))?;
+    bucket.put(LAST_PASS, json).await.map_err(not_extended)?;
     Ok(ExtendedLocks { files, locked_until_ms: pass.locked_until() })
 }
 
@@ -129,9 +130,10 @@ async fn extend_one(bucket: &Bucket, name: String, lock: ObjectLock) -> storage:
     }
 }
 
-fn not_extended(error: &storage::Error) -> Error {
+fn not_extended(error: storage::Error) -> Error {
     // the error's own kind may say that nothing was changed
-    Error::new(ErrorKind::Internal, error.what()).context("not all locks were extended").advise(error.next_step())
+    let failed = Error::new(ErrorKind::Internal, error.what()).context("not all locks were extended");
+    failed.advise(error.next_step()).caused_by(error)
 }
 
 fn not_changed(files: u64) -> Error {

@@ -52,7 +52,7 @@ pub(crate) fn find(snapshot: &DownloadedSnapshot, bucket: Option<&MilvusBucket>)
         let Some(bucket) = bucket.filter(|bucket| bucket.means(&roots, &layout.roots.root)) else { continue };
         // With unknown keys, all objects are archived.
         if let Err(refusal @ UnsupportedLayout::MetadataElsewhere { .. }) = layout.check() {
-            return Err(Error::new(ErrorKind::UnsupportedLayout, refusal.to_string()));
+            return Err(Error::new(ErrorKind::UnsupportedLayout, refusal.to_string()).caused_by(refusal));
         }
         kept.push(References::new(layout.roots, bucket.objects_at.clone()));
     }

@@ -329,7 +329,9 @@ impl Mirror {
     }
 
     fn take_in(&mut self, ended: Result<Finished, JoinError>) -> Result<()> {
-        match ended.map_err(|_| Error::new(ErrorKind::Internal, "a copy task stopped unexpectedly"))? {
+        let stopped =
+            |cause: JoinError| Error::new(ErrorKind::Internal, "a copy task stopped unexpectedly").caused_by(cause);
+        match ended.map_err(stopped)? {
             Finished::Copy(_, Ok(CopyResult { copied, unstored: Some(file), .. })) => {
                 copied.into_iter().try_for_each(|one| self.add_to_pack(one, &file))?;
             }

@@ -178,6 +178,7 @@ fn remove_flags(value: &mut Value) {
 fn unknown_request(cause: serde_json::Error) -> Error {
     Error::new(ErrorKind::Request, format!("the request cannot be read: {cause}"))
         .advise("use the same release of eyrie as the running backup")
+        .caused_by(cause)
 }
 
 fn prefix(writer: &WriterId) -> String {

@@ -24,7 +24,9 @@ use crate::limits::FINDINGS_LISTED_MAX;
 const FAULTS_SHOWN: usize = 10;
 /// Replaces a result that was recorded, and can't be deleted.
 const WITHDRAWN: &str = "null";
-const NOT_RUN: &str = "it has not been run";
+
+/// The result of a shard, or why it has none that counts; no reason if it has not been run.
+type ShardOutcome = Result<ShardResult, Option<&'static str>>;
 
 /// Reads the files of one shard, and stores the result for [`finish`]. Also returns whether it was stored: it is not
 /// if any file could not be checked, or the object index is damaged.
@@ -58,7 +60,8 @@ pub async fn verify_shard(archive: &Archive, shard: Shard, reporter: &Reporter) 
         bytes: report.bytes,
         damaged: is_named.then(|| report.damaged_paths().collect()),
     };
-    let json = serde_json::to_vec(&result).map_err(|cause| Error::new(ErrorKind::Internal, cause.to_string()))?;
+    let json = serde_json::to_vec(&result)
+        .map_err(|cause| Error::new(ErrorKind::Internal, cause.to_string()).caused_by(cause))?;
     bucket.put(&name(shard), json).await?;
     Ok((report, true))
 }
@@ -88,9 +91,9 @@ pub async fn finish(archive: &Archive, count: u32, reporter: &Reporter) -> Resul
 }
 
 /// Why the final step can't run. Without any result, it has probably run already.
-fn incomplete(catalog: &Catalog, count: u32, faults: &[(Shard, &str)]) -> Error {
+fn incomplete(catalog: &Catalog, count: u32, faults: &[(Shard, Option<&str>)]) -> Error {
     let command = command!("verify --read-data --shard {}", format!("I/{count}"));
-    let has_no_result = faults.iter().filter(|(_, why)| *why == NOT_RUN).count() == count as usize;
+    let has_no_result = faults.iter().filter(|(_, why)| why.is_none()).count() == count as usize;
     let last = catalog.verifications().iter().rfind(|past| past.what.depth == Depth::Data);
     if has_no_result && let Some(last) = last {
         let cause = format!(
@@ -105,8 +108,9 @@ fn incomplete(catalog: &Catalog, count: u32, faults: &[(Shard, &str)]) -> Error 
         ));
     }
 
-    let shown: Vec<String> =
-        faults.iter().take(FAULTS_SHOWN).map(|(shard, why)| format!("shard {shard}: {why}")).collect();
+    let describe =
+        |(shard, why): &(Shard, Option<&str>)| format!("shard {shard}: {}", why.unwrap_or("it has not been run"));
+    let shown: Vec<String> = faults.iter().take(FAULTS_SHOWN).map(describe).collect();
     let cause = format!(
         "nothing was verified, because {} of {count} shards are not complete: {}",
         faults.len(),
@@ -127,25 +131,24 @@ pub async fn remove_results(archive: &Archive, count: u32) {
     }
 }
 
-/// The result of a shard, or why it has none that counts.
-async fn read_result(bucket: &Bucket, catalog: &Catalog, shard: Shard) -> Result<Result<ShardResult, &'static str>> {
+async fn read_result(bucket: &Bucket, catalog: &Catalog, shard: Shard) -> Result<ShardOutcome> {
     let bytes = match bucket.read(&name(shard)).await {
-        Err(error) if error.is_not_found() => return Ok(Err(NOT_RUN)),
-        Ok(bytes) if bytes == WITHDRAWN => return Ok(Err(NOT_RUN)),
+        Err(error) if error.is_not_found() => return Ok(Err(None)),
+        Ok(bytes) if bytes == WITHDRAWN => return Ok(Err(None)),
         read => read?,
     };
     let Ok(result) = serde_json::from_slice::<ShardResult>(&bytes) else {
-        return Ok(Err("it is running, or has failed"));
+        return Ok(Err(Some("it is running, or has failed")));
     };
     if let Some(why) = result.find_fault(shard, catalog, UnixMillis::now()) {
-        return Ok(Err(why));
+        return Ok(Err(Some(why)));
     }
 
     let record = catalog::read_file(bucket, &names::record(result.head.seq), RECORD_BYTES_MAX as u64).await?;
     Ok(match record {
         Some(record) if Sha256::of(&record) == result.head.sha256 => Ok(result),
-        Some(_) => Err("it has read a different history of the archive"),
-        None => Err("the catalog record that the shard started from no longer exists"),
+        Some(_) => Err(Some("it has read a different history of the archive")),
+        None => Err(Some("the catalog record that the shard started from no longer exists")),
     })
 }
 

@@ -46,8 +46,9 @@ pub(super) struct Confirmed {
 
 /// Stores a receipt under a new name.
 pub(super) async fn write(archive: &Bucket, receipt: &Receipt) -> Result<()> {
-    let bytes = zstd::bulk::compress(&receipt.encode(), 1)
-        .map_err(|cause| Error::new(ErrorKind::Internal, format!("cannot compress a receipt: {cause}")))?;
+    let bytes = zstd::bulk::compress(&receipt.encode(), 1).map_err(|cause| {
+        Error::new(ErrorKind::Internal, format!("cannot compress a receipt: {cause}")).caused_by(cause)
+    })?;
     Ok(archive.put(&receipt.name(&ids::random_hex(8)), bytes).await?)
 }
 
