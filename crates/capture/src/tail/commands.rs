@@ -320,12 +320,12 @@ impl Run<'_> {
             all.add(done);
         }
         if let Some((mut prepared, response)) = expiry {
-            match ended.record_moves(&mut self.writer, self.mirror.as_mut()).await? {
-                Ok(count) => prepared.repacked = count,
-                Err(error) => all.unfinished = all.unfinished.or(Some(error.context("cannot repack").to_string())),
-            }
+            let repacked = ended.record_moves(&mut self.writer, self.mirror.as_mut()).await?;
+            let repack_error =
+                repacked.map(|count| prepared.repacked = count).err().map(|error| error.context("cannot repack"));
+            all.unfinished = all.unfinished.or(repack_error.as_ref().map(Error::to_string));
             let deferred_by = self.backup.config.append_only.then(|| self.writer.me().clone());
-            let outcome = ExpiryResult { deferred_by, ..ExpiryResult::of(prepared, all) };
+            let outcome = ExpiryResult { deferred_by, repack_error, ..ExpiryResult::of(prepared, all) };
             let _ = response.send(Ok(outcome));
         } else if all.unfinished.is_some() || !all.left.is_empty() {
             self.requests.expiries.cleanup_at = Some(Instant::now() + CLEANUP_RETRY_AFTER);

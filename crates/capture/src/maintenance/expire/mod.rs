@@ -33,7 +33,7 @@ use eyrie_repository::archive::modified_at;
 use eyrie_repository::archive::readers::with_readers;
 use eyrie_repository::progress::Reporter;
 use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
-use eyrie_text::{Advice, add_typed_flags, advice, command};
+use eyrie_text::{Advice, add_typed_flags, advice, command, error_message};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -57,6 +57,8 @@ const CLOCK_AHEAD_MAX_MS: u64 = 10 * 60 * 1000;
 
 /// The field of a response with the reason why no objects were considered, whose command gets the flags of the sender.
 const OBJECTS_ADVICE: &str = "objects_advice";
+/// The same for a failed repack: what has failed, what is safe, and the next step.
+const UNFINISHED_ADVICE: &str = "unfinished_advice";
 
 /// What would be deleted, and why; print it for a dry run.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -128,28 +130,38 @@ pub struct ExpiryResult {
     /// The append-only backup that has recorded the expiry, and left the deletions to another process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deferred_by: Option<WriterId>,
+    /// The error in `unfinished`, if a repack has failed. Failed deletions propose no command.
+    #[serde(skip)]
+    pub(crate) repack_error: Option<Error>,
 }
 
 impl ExpiryResult {
     pub(crate) fn of(prepared: Prepared, done: Deleted) -> Self {
-        Self { prepared, deleted: done.files, left: done.left, unfinished: done.unfinished, deferred_by: None }
+        let Deleted { files: deleted, left, unfinished } = done;
+        Self { prepared, deleted, left, unfinished, deferred_by: None, repack_error: None }
     }
 
-    /// The response to a request. Earlier releases ignore its further field.
+    /// The response to a request. Earlier releases ignore its further fields.
     pub(crate) fn to_response(&self) -> Value {
         let mut response = json!(self);
         response[OBJECTS_ADVICE] = json!(self.prepared.objects_advice);
+        if let Some(error) = &self.repack_error {
+            response[UNFINISHED_ADVICE] = json!((error.what(), error.kind.safe(), error.remedy().advice()));
+        }
         response
     }
 
-    /// Its commands get the flags of this process, also those in plain text.
+    /// Its commands get the flags of this process, also those in the plain text of an earlier release.
     fn from_response(response: Value) -> Result<Self> {
         let advice = Advice::deserialize(&response[OBJECTS_ADVICE]).ok();
-        let mut result: Self = serde_json::from_value(response).map_err(unknown_result)?;
+        let mut result = Self::deserialize(&response).map_err(unknown_result)?;
 
-        let objects_unknown = advice.map(|advice| advice.to_string()).or(result.prepared.objects_unknown.take());
-        result.prepared.objects_unknown = objects_unknown.as_deref().map(add_typed_flags);
-        result.unfinished = result.unfinished.as_deref().map(add_typed_flags);
+        let text = result.prepared.objects_unknown.as_deref();
+        result.prepared.objects_unknown = advice.map(|advice| advice.to_string()).or_else(|| text.map(add_typed_flags));
+
+        let failure = <(String, String, Advice)>::deserialize(&response[UNFINISHED_ADVICE]).ok();
+        let message = failure.map(|(what, safe, next)| error_message(&what, &safe, &next.to_string()));
+        result.unfinished = message.or_else(|| result.unfinished.as_deref().map(add_typed_flags));
         Ok(result)
     }
 }

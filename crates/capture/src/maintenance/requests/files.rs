@@ -11,6 +11,7 @@ use eyrie_object_storage::bucket::{Bucket, Created};
 use eyrie_object_storage::ids;
 use eyrie_repository::archive::catalog::{self, is_dead};
 use eyrie_repository::archive::running_backup::FOLDER;
+use eyrie_repository::findings::Remedy;
 use eyrie_repository::{Error, ErrorKind, Result};
 use eyrie_text::{Advice, add_typed_flags, remove_typed_flags};
 use serde::{Deserialize, Serialize};
@@ -45,7 +46,8 @@ enum Response {
     Failed {
         what: String,
         next: String,
-        /// `next` as [`Advice`], whose commands get the flags of the sender. Earlier releases omit it.
+        /// `next` as [`Advice`], whose commands get the flags of the sender. Absent from earlier releases, and for
+        /// advice that is only text.
         #[serde(default)]
         remedy: Value,
     },
@@ -115,8 +117,11 @@ fn read_failure(what: String, next: String, remedy: Value) -> Error {
             .advise("upgrade or stop the running backup, then run this command again");
     }
 
-    let next = serde_json::from_value::<Advice>(remedy).map_or(next, |advice| advice.to_string());
-    Error::new(ErrorKind::Internal, add_typed_flags(&what)).advise(add_typed_flags(&next))
+    let error = Error::new(ErrorKind::Internal, add_typed_flags(&what));
+    match serde_json::from_value::<Advice>(remedy) {
+        Ok(advice) => error.advise(advice),
+        Err(_) => error.advise(add_typed_flags(&next)),
+    }
 }
 
 /// The names of all files of requests and responses.
@@ -162,7 +167,12 @@ where
 }
 
 fn describe_failure(error: &Error) -> Response {
-    Response::Failed { what: error.what(), next: error.next_step(), remedy: json!(error.remedy().advice()) }
+    // the errors of `eyrie_archive` have their commands in plain text
+    let remedy = match error.remedy() {
+        Remedy::Step(_) => None,
+        remedy => remedy.advice(),
+    };
+    Response::Failed { what: error.what(), next: error.next_step(), remedy: json!(remedy) }
 }
 
 /// The flags of this process may contain a secret.
@@ -205,6 +215,7 @@ mod tests {
         response["failed"]["next"] = json!("only for earlier releases");
         let received = receive(&encode(&response));
         assert_eq!(received.next_step(), sent.next_step());
+        assert!(matches!(received.remedy(), Remedy::Commands(_)));
 
         assert_eq!(receive(br#"{"failed":{"what":"a","next":"b"}}"#).next_step(), "b");
         let unknown = receive(br#"{"failed":{"what":"unknown variant `migrated`","next":"b"}}"#);
