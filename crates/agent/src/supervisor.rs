@@ -85,7 +85,8 @@ impl Supervisor {
         options.accept_damage = self.options.accept_damage && !options.must_exist;
 
         let (handle, mut commands) = commands::channel();
-        let tail = backup.run_with(Until::Stopped, &options, Some(&mut commands), self.stopped.clone());
+        let mut stop = self.stopped.clone().boxed();
+        let tail = backup.run_with(Until::Stopped, &options, Some(&mut commands), &mut stop);
         tokio::select! {
             ended = tail => ended.map(drop),
             never = self.run_jobs(&backup, &handle, history) => match never {},

@@ -51,7 +51,7 @@ type Proof = (TimelineId, Revision);
 pub async fn take(
     backup: &BackupJob,
     options: &OpenOptions,
-    stop: BoxFuture<'static, ()>,
+    mut stop: BoxFuture<'static, ()>,
 ) -> Result<(RunSummary, FlushReport)> {
     let Some(section) = backup.config.milvus.as_ref().filter(|section| section.address.is_some()) else {
         return Err(invalid("--flush needs Milvus's bucket and address")
@@ -67,7 +67,7 @@ pub async fn take(
         std::future::pending().await
     };
     let done = tokio::select! {
-        done = backup.run_with(Until::CaughtUp, options, Some(&mut commands), stop) => done?,
+        done = backup.run_with(Until::CaughtUp, options, Some(&mut commands), &mut stop) => done?,
         done = flush => done,
     };
 

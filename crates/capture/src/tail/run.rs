@@ -96,7 +96,7 @@ impl BackupJob {
         options: &OpenOptions,
         stop: impl Future<Output = ()> + Send,
     ) -> Result<RunSummary> {
-        self.run_with(until, options, None, stop).await
+        self.run_with(until, options, None, &mut stop.boxed()).await
     }
 
     /// The same, and executes commands. With [`Until::CaughtUp`], the run lasts until all handles are dropped, and
@@ -104,18 +104,8 @@ impl BackupJob {
     ///
     /// # Errors
     /// As [`BackupJob::run`].
-    pub async fn run_with(
-        &self,
-        until: Until,
-        options: &OpenOptions,
-        commands: Option<&mut CommandReceiver>,
-        stop: impl Future<Output = ()> + Send,
-    ) -> Result<RunSummary> {
-        self.run_until(until, options, commands, &mut stop.boxed()).await
-    }
-
     #[boxed]
-    async fn run_until(
+    pub async fn run_with(
         &self,
         until: Until,
         options: &OpenOptions,

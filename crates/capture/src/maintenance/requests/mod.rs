@@ -74,7 +74,10 @@ pub async fn record(archive: &Archive, records: Vec<RecordBody>) -> Result<()> {
 }
 
 /// Appends the records of other commands, unless they no longer apply.
-pub(crate) async fn append_results(writer: &mut Writer, records: Vec<RecordBody>) -> Result<()> {
+///
+/// # Errors
+/// A record is rejected, or the archive can't be written.
+pub async fn append_results(writer: &mut Writer, records: Vec<RecordBody>) -> Result<()> {
     for record in records {
         if still_applies(writer.catalog(), &record)? {
             writer.append(record).await?;

@@ -26,7 +26,6 @@ use eyrie_archive::record::{Depth, Verified};
 use eyrie_archive::verify::{Coverage, Listing, VerifyPlan, verify_plan};
 use eyrie_archive::{Catalog, Damage, Index, Reading, Seq, StoredPath};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_repository::archive::catalog::Writer;
 use eyrie_repository::archive::index::dependent_revisions;
 use eyrie_repository::archive::key_rings;
 use eyrie_repository::progress::Reporter;
@@ -39,7 +38,6 @@ use self::report::CheckedState;
 pub use self::report::{CatalogFinding, Finding, IncompleteRange, Report};
 use super::compute;
 use super::index_changes::find_inconsistency;
-use super::requests::append_results;
 
 /// How thoroughly to check.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
@@ -70,7 +68,7 @@ impl CheckDepth {
     }
 }
 
-/// Verifies an archive. Changes nothing; see [`record`].
+/// Verifies an archive. Changes nothing; record [`Report::records`] for `list`, retention and monitoring.
 ///
 /// # Errors
 /// There is no archive, it has no readable start, or its bucket does not respond.
@@ -230,13 +228,4 @@ fn is_expired(damage: &Damage, now: &Catalog) -> bool {
         Damage::Checkpoint { .. } => place < now.records_from(),
         _ => false,
     }
-}
-
-/// Records the result for `list`, retention and monitoring. Skips chains that an expiry deleted since.
-///
-/// # Errors
-/// The archive can't be written.
-#[boxed]
-pub async fn record(writer: &mut Writer, report: &Report) -> Result<()> {
-    append_results(writer, report.records()).await
 }
