@@ -30,7 +30,7 @@ pub(crate) struct Metrics {
     rows_safe_until: Gauge,
     newest_point: IntGaugeVec,
     last_success: IntGaugeVec,
-    runs: IntCounterVec,
+    pub(crate) runs: IntCounterVec,
     pub(crate) failures: IntCounterVec,
     pub(crate) flushes: IntCounter,
     pub(crate) lag_secs: Gauge,
@@ -175,11 +175,6 @@ impl Metrics {
         self.drill_ok.set(i64::from(drilled.ok));
         self.drill_secs.with_label_values(&["rpo"]).set(secs(drilled.measured_rpo_ms()));
         self.drill_secs.with_label_values(&["rto"]).set(secs(drilled.measured_rto_ms()));
-    }
-
-    /// Records a completed run of a job.
-    pub(crate) fn ran(&self, job: Job, result: JobResult) {
-        self.runs.with_label_values(&[job.name(), job.name(), result.word()]).inc();
     }
 
     /// Records the last success of a job, and what it has found.

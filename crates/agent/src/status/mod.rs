@@ -235,7 +235,7 @@ impl Status {
 
     /// Records a completed run of a job.
     pub(crate) fn ended(&self, job: Job, ended: &JobState) {
-        self.metrics.ran(job, ended.result);
+        self.metrics.runs.with_label_values(&[job.name(), job.name(), ended.result.word()]).inc();
         self.set_job(job, ended.clone());
     }
 

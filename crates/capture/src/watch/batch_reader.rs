@@ -16,16 +16,14 @@ use std::time::Duration;
 
 use eyrie_api::client::CallError;
 use eyrie_api::pb::watch_request::RequestUnion;
-use eyrie_api::pb::{WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse};
+use eyrie_api::pb::{WatchCancelRequest, WatchCreateRequest, WatchRequest};
 use eyrie_basics::UnixMillis;
 use eyrie_repository::limits::ASK_LIMIT;
 use eyrie_state::Revision;
-use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
-use tonic::Streaming;
 
 use super::historical_watches::{HistoricalWatches, Taken};
-use super::task::{Batch, End, Readable, WatchTask, everything_from};
+use super::task::{Batch, End, Readable, Stream, WatchTask, everything_from};
 use crate::limits::{
     BATCHED_READ_BUSY_RATE, BATCHED_READ_BUSY_WINDOWS, BATCHED_READ_EMPTY_MAX, BATCHED_READ_EVERY, BATCHED_READ_LEN,
     BATCHED_READ_LEN_MAX, BATCHED_READ_REST, HISTORICAL_WATCHES_MAX, REVISIONS_PER_WATCH,
@@ -64,12 +62,6 @@ enum BatchEnd {
     Idle,
     /// An unexpected response.
     Unexpected,
-}
-
-/// The stream shared by all historical watches.
-struct Stream {
-    responses: Streaming<WatchResponse>,
-    ask: mpsc::Sender<WatchRequest>,
 }
 
 impl WatchTask {
@@ -154,10 +146,7 @@ impl WatchTask {
                 }
                 open
             }
-            none => {
-                let (responses, ask) = self.open_watches(creates).await?;
-                none.insert(Stream { responses, ask })
-            }
+            none => none.insert(self.open_watches(creates).await?),
         };
         while !history_watches.are_full() {
             let response = timeout(ASK_LIMIT, stream.responses.message()).await;

@@ -113,10 +113,15 @@ pub(super) struct WatchTask {
     watches_without_anchor: u32,
 }
 
+/// The stream of the live watch, or the one that all historical watches share.
+pub(super) struct Stream {
+    pub(super) responses: Streaming<WatchResponse>,
+    pub(super) ask: mpsc::Sender<WatchRequest>,
+}
+
 /// An open watch.
 struct Open {
-    responses: Streaming<WatchResponse>,
-    ask: mpsc::Sender<WatchRequest>,
+    stream: Stream,
     /// Whether the known revision was received again and matched.
     anchored: bool,
     progress_before_anchor: u32,
@@ -143,7 +148,7 @@ impl Open {
                 Err(status) => return (responses, Some(CallError::from(status).into())),
             }
             let more = responses.len() < RESPONSES_AT_ONCE;
-            next = if more { self.responses.message().now_or_never() } else { None };
+            next = if more { self.stream.responses.message().now_or_never() } else { None };
         }
         (responses, None)
     }
@@ -250,12 +255,12 @@ impl WatchTask {
         let mut open = self.open().await?;
         let (mut quiet_since, mut rested_at) = (Instant::now(), Instant::now());
         loop {
-            let Ok(response) = timeout(PROGRESS_EVERY, open.responses.message()).await else {
+            let Ok(response) = timeout(PROGRESS_EVERY, open.stream.responses.message()).await else {
                 if quiet_since.elapsed() > WATCH_SILENCE_MAX {
                     return Err(CallError::Broken("the watch stopped responding".into()).into());
                 }
                 let progress = RequestUnion::ProgressRequest(WatchProgressRequest {});
-                let _ = open.ask.try_send(WatchRequest { request_union: Some(progress) });
+                let _ = open.stream.ask.try_send(WatchRequest { request_union: Some(progress) });
                 continue;
             };
             let (responses, ended) = open.gather(response);
@@ -449,16 +454,13 @@ impl WatchTask {
     async fn open(&self) -> Result<Open, End> {
         let create = WatchCreateRequest { progress_notify: true, ..everything_from(self.handed) };
         let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        let (responses, ask) = self.open_watches(vec![create]).await?;
-        Ok(Open { responses, ask, anchored: self.digest.is_none(), progress_before_anchor: 0 })
+        let stream = self.open_watches(vec![create]).await?;
+        Ok(Open { stream, anchored: self.digest.is_none(), progress_before_anchor: 0 })
     }
 
     /// Opens a watch stream to the current endpoint with these initial requests: a server sends nothing before the
     /// first one.
-    pub(super) async fn open_watches(
-        &self,
-        requests: Vec<WatchRequest>,
-    ) -> Result<(Streaming<WatchResponse>, mpsc::Sender<WatchRequest>), End> {
+    pub(super) async fn open_watches(&self, requests: Vec<WatchRequest>) -> Result<Stream, End> {
         let endpoints = self.source.client().endpoints();
         let client = self.source.client().to_endpoint(endpoints[self.turn % endpoints.len()].clone());
         let channel = client.channel(Some(Instant::now() + WATCH_DIAL_LIMIT)).await?;
@@ -469,7 +471,7 @@ impl WatchTask {
         let mut watch = WatchClient::new(channel).max_decoding_message_size(MESSAGE_LEN_MAX);
         let opening = watch.watch(client.request_with_leader(ReceiverStream::new(asked)));
         let opened = timeout(ASK_LIMIT, opening).await.map_err(|_| CallError::Deadline(None))?;
-        Ok((opened.map_err(CallError::from)?.into_inner(), ask))
+        Ok(Stream { responses: opened.map_err(CallError::from)?.into_inner(), ask })
     }
 
     async fn emit(&self, event: SourceEvent) -> Result<(), End> {
