@@ -321,8 +321,8 @@ impl Run<'_> {
         }
         if let Some((mut prepared, response)) = expiry {
             let repacked = ended.record_moves(&mut self.writer, self.mirror.as_mut()).await?;
-            let repack_error =
-                repacked.map(|count| prepared.repacked = count).err().map(|error| error.context("cannot repack"));
+            prepared.repacked = repacked.as_ref().copied().unwrap_or_default();
+            let repack_error = repacked.err().map(|error| error.context("cannot repack"));
             all.unfinished = all.unfinished.or(repack_error.as_ref().map(Error::to_string));
             let deferred_by = self.backup.config.append_only.then(|| self.writer.me().clone());
             let outcome = ExpiryResult { deferred_by, repack_error, ..ExpiryResult::of(prepared, all) };
