@@ -45,7 +45,7 @@ pub(super) struct Copied {
 /// The copying under way.
 struct Copying<'a> {
     restore: &'a PreparedRestore,
-    target: ObjectTarget<'a>,
+    target: ObjectTarget,
     index: CurrentIndex,
     is_confirmed_by_listing: bool,
 }
@@ -63,7 +63,7 @@ impl PreparedRestore {
         let is_many = plan.copy >= CHECKED_BY_LISTING_MIN && plan.copy * LISTED_PER_REQUEST > self.objects.existing;
         let copying = Copying {
             restore: self,
-            target: ObjectTarget::of_resolved(to).expecting(self.objects.planned.keys()),
+            target: to.clone().expecting(self.objects.planned.keys()),
             index: CurrentIndex::new(&self.archive),
             is_confirmed_by_listing: is_many || self.request.shard.is_some(),
         };
@@ -133,7 +133,7 @@ impl Copying<'_> {
 
     /// Returns the metadata of the copy, if a request has confirmed it.
     async fn copy(&self, archive: &HeldFiles, object: &StoredObject, action: ObjectAction) -> Result<Option<Stat>> {
-        let (entry, to) = (&object.entry, self.target.bucket);
+        let (entry, to) = (&object.entry, &self.target.bucket);
         let name = self.target.name(&entry.source);
         if let Some(file) = self.restore.objects.moved.get(&entry.source) {
             return objects::write_moved(archive, (file, &entry.stored), to, &name).await.map(|()| None);
@@ -157,7 +157,7 @@ impl Copying<'_> {
         let unlisted: PagedList<Entry> = self.restored(damaged).filter(|entry| !is_listed(entry)).collect();
 
         let checks = unlisted.into_iter().map(|entry| async move {
-            objects::confirm(self.target.bucket, &self.target.name(&entry.source), entry.len).await.map(drop)
+            objects::confirm(&self.target.bucket, &self.target.name(&entry.source), entry.len).await.map(drop)
         });
         futures::stream::iter(checks).buffer_unordered(self.target.bucket.parallel()).try_collect().await
     }
@@ -170,7 +170,7 @@ impl Copying<'_> {
             Some((entry, existing))
         });
         match Receipt::of(shard, listed) {
-            Some(receipt) => receipt.write(self.target.bucket, &self.target.at.prefix()).await,
+            Some(receipt) => receipt.write(&self.target.bucket, &self.target.at.prefix()).await,
             None => Ok(()),
         }
     }

@@ -18,7 +18,7 @@ use crate::whole::plan::{Listing, ObjectAction, ObjectTarget, PlannedObjects, Pr
 
 /// Collects proofs, and writes them to the target. No failure of it fails the restore.
 pub(super) struct Recorder<'a> {
-    target: &'a ObjectTarget<'a>,
+    target: &'a ObjectTarget,
     objects: &'a PlannedObjects,
     reporter: &'a Reporter,
     is_on: AtomicBool,
@@ -39,7 +39,7 @@ impl<'a> Recorder<'a> {
     /// With `will_list`, the copies end with a listing.
     pub(super) fn new(
         restore: &'a PreparedRestore,
-        target: &'a ObjectTarget<'a>,
+        target: &'a ObjectTarget,
         will_list: bool,
         reporter: &'a Reporter,
     ) -> Self {
@@ -78,7 +78,7 @@ impl<'a> Recorder<'a> {
         if !self.is_on() || self.waits_for_listing(entry, action) {
             return;
         }
-        let (bucket, name) = (self.target.bucket, self.target.name(&entry.source));
+        let (bucket, name) = (&self.target.bucket, self.target.name(&entry.source));
         let proof = match confirmed {
             Some(stat) => prove(bucket, stat, entry.hash),
             None => prove_current(bucket, &name, entry.len, entry.hash).await,
@@ -115,7 +115,7 @@ impl<'a> Recorder<'a> {
         if proofs.is_empty() || !self.is_on() {
             return;
         }
-        if let Err(error) = write_record(self.target.bucket, &self.target.at.prefix(), proofs).await
+        if let Err(error) = write_record(&self.target.bucket, &self.target.at.prefix(), proofs).await
             && self.is_on.swap(false, Ordering::Relaxed)
         {
             let what = "cannot record which objects are restored, so the next backup reads them once";

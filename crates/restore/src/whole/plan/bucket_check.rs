@@ -24,7 +24,7 @@ use super::objects::{self, Listing, ObjectTarget};
 use super::sameness::{ContentCheck, Sameness};
 use crate::whole::live_keys::Pairs;
 use crate::whole::object_findings::ObjectFindings;
-use crate::whole::request::{ObjectsTarget, Request};
+use crate::whole::request::Request;
 
 /// Time in which the running store must respond. It may be lost, and the restore is complete without it.
 const STORE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -138,7 +138,7 @@ impl Comparison<'_> {
         };
         let remedy = |setting| Remedy::RestoreObjectsToo { point: archived.point.into(), archived: share, setting };
 
-        let bucket = self.target.bucket;
+        let bucket = &self.target.bucket;
         if listing.is_bucket_missing {
             return Error::new(ErrorKind::Request, format!("the bucket {bucket} does not exist")).advise(remedy(None));
         }
@@ -158,7 +158,7 @@ impl Comparison<'_> {
 /// Checks a bucket against the keys that the running store has now. `roots` are the restored Milvus instances.
 pub(in crate::whole) async fn check_store(
     store: &SourceConfig,
-    to: &ObjectsTarget,
+    target: &ObjectTarget,
     roots: &[String],
     request: &Request,
 ) -> StoreCheck {
@@ -175,18 +175,17 @@ pub(in crate::whole) async fn check_store(
     if !matches!(tokio::time::timeout(STORE_READ_TIMEOUT, reading).await, Ok(Ok(_))) || keys.finish().is_err() {
         return StoreCheck::Unknown;
     }
-    let checked = check_keys(&keys, to, roots, request.invocation.queue.as_ref()).await;
+    let checked = check_keys(&keys, target, roots, request.invocation.queue.as_ref()).await;
     keys.check().and(checked).unwrap_or(StoreCheck::Unknown)
 }
 
 async fn check_keys(
     keys: &Pairs,
-    to: &ObjectsTarget,
+    target: &ObjectTarget,
     roots: &[String],
     queue: Option<&QueueConfig>,
 ) -> Result<StoreCheck> {
-    let target = ObjectTarget::of_resolved(to);
-    let usable = objects::list_existing(&target).await?;
+    let usable = objects::list_existing(target).await?;
     let layouts = Layout::detect(keys.iter());
 
     let mut findings = ObjectFindings::default();
@@ -200,9 +199,9 @@ async fn check_keys(
             return Ok(StoreCheck::Incomplete("etcd has no collections, so Milvus would delete the objects".into()));
         }
         let mut references = milvus::references_of(&layout.roots, &target.from, keys.iter());
-        documents::read(&mut references, &DocumentSource::Bucket(&target)).await?;
+        documents::read(&mut references, &DocumentSource::Bucket(target)).await?;
         let is_in_doubt = |object: &ObjectRef, len| object.size.is_some_and(|size| size != len);
-        let cut = find_cut(&target, &usable, references.iter(), is_in_doubt).await?;
+        let cut = find_cut(target, &usable, references.iter(), is_in_doubt).await?;
         let lacks_packed = target.at.is_folder() && !milvus::runs_release_3(layout, None);
         for object in references.iter().filter(|object| !(lacks_packed && is_packed_index(&object.path))) {
             if let Some(why) = fault(&object, &usable, &cut) {
@@ -211,7 +210,7 @@ async fn check_keys(
             }
         }
         doubt = doubt.or(references.doubt());
-        is_queue_lost |= is_woodpecker_lost(layout, keys, &target, queue).await?;
+        is_queue_lost |= is_woodpecker_lost(layout, keys, target, queue).await?;
     }
 
     if findings.has_lost() {
@@ -224,7 +223,7 @@ async fn check_keys(
 async fn is_woodpecker_lost(
     layout: &Layout,
     keys: &Pairs,
-    target: &ObjectTarget<'_>,
+    target: &ObjectTarget,
     configured: Option<&QueueConfig>,
 ) -> Result<bool> {
     let config = configured.unwrap_or(&QueueConfig::Woodpecker);
@@ -240,7 +239,7 @@ async fn is_woodpecker_lost(
 
 /// The required objects that lack their end. Reads only those whose size is in doubt.
 async fn find_cut(
-    target: &ObjectTarget<'_>,
+    target: &ObjectTarget,
     listing: &Listing,
     objects: impl Iterator<Item = ObjectRef>,
     is_in_doubt: impl Fn(&ObjectRef, u64) -> bool,

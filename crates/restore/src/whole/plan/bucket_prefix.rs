@@ -32,7 +32,7 @@ impl Planner<'_> {
     }
 
     /// Refuses another root path for the objects, if the keys keep the old one.
-    pub(super) fn refuse_unadapted_root(&self, found: &[MilvusInstance], target: &ObjectTarget<'_>) -> Result<()> {
+    pub(super) fn refuse_unadapted_root(&self, found: &[MilvusInstance], target: &ObjectTarget) -> Result<()> {
         let is_unadapted = self.request.changes.is_none() && self.request.metadata.is_some();
         // Milvus may see another folder under the old path.
         let is_moved = !target.at.is_folder() && target.at.prefix() != target.from.prefix();

@@ -57,7 +57,7 @@ pub(super) struct ArchivedObjects<'a> {
 pub(super) struct Comparison<'a> {
     pub(super) archived: &'a ArchivedObjects<'a>,
     pub(super) instances: &'a [MilvusInstance],
-    pub(super) target: &'a ObjectTarget<'a>,
+    pub(super) target: &'a ObjectTarget,
     pub(super) request: &'a Request,
 }
 
@@ -208,7 +208,7 @@ impl Comparison<'_> {
         if self.request.shard.is_some() {
             return Ok(VerifiedRanges::default());
         }
-        let mut receipts = Receipt::read_all(self.target.bucket, &listing.receipts).await?;
+        let mut receipts = Receipt::read_all(&self.target.bucket, &listing.receipts).await?;
         let Some(count) = receipts.iter().map(|receipt| receipt.shard.count).max() else {
             return Ok(VerifiedRanges::default());
         };
@@ -356,7 +356,7 @@ impl CopyPlan {
         chosen.planned.insert(path, PlannedObject { entry, action, owner, new_proof });
     }
 
-    fn describe(&mut self, target: &ObjectTarget<'_>, chosen: &mut ChosenObjects) {
+    fn describe(&mut self, target: &ObjectTarget, chosen: &mut ChosenObjects) {
         let doubts =
             [(&self.of_other_revision, ObjectDoubt::OfOtherRevision), (&self.unconfirmed, ObjectDoubt::HashLost)];
         for (tally, doubt) in doubts {

@@ -26,7 +26,7 @@ pub(super) enum DocumentSource<'a> {
         is_partial: bool,
     },
     /// Milvus's own bucket.
-    Bucket(&'a ObjectTarget<'a>),
+    Bucket(&'a ObjectTarget),
 }
 
 /// Adds to `references` what each document lists. A missing document is skipped, and reported later as a missing

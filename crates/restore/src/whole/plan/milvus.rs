@@ -228,7 +228,7 @@ impl Planner<'_> {
         let Some(changes) = self.request.key_changes() else { return keys.check_pairs().map(|()| (keys, Vec::new())) };
         let Selection { found, removals, objects, .. } = selection;
         let moves = if changes.to_root.is_some() { Some(to_move(found)?) } else { None };
-        let object_roots = objects.target.as_ref().and_then(|target| target.from.clone().zip(target.at.clone()));
+        let object_roots = objects.target.as_ref().map(|target| (target.from.clone(), target.at.clone()));
         let mut keys_to_remove = std::mem::take(&mut objects.keys_to_remove).into_iter();
 
         let mut edits: BTreeMap<Bytes, Edit> = removals.drain(..).map(|edit| (edit.key.clone(), edit)).collect();

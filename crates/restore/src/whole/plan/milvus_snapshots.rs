@@ -63,7 +63,7 @@ impl MilvusSnapshots {
         references: &mut References,
         catalog: &Catalog,
         source: &DocumentSource<'_>,
-        target: &ObjectTarget<'_>,
+        target: &ObjectTarget,
         notes: &mut Vec<String>,
     ) -> Result<Self> {
         let mut all = Self::default();
@@ -117,7 +117,7 @@ impl MilvusSnapshots {
         references: &References,
         catalog: &Catalog,
         source: &DocumentSource<'_>,
-        target: &ObjectTarget<'_>,
+        target: &ObjectTarget,
     ) -> Result<()> {
         for (key, files) in references.snapshots() {
             let Some((description, segments)) = files.split_first() else { continue };
@@ -189,7 +189,7 @@ async fn list_files(
     path: &str,
     part: SnapshotPart,
     source: &DocumentSource<'_>,
-    target: &ObjectTarget<'_>,
+    target: &ObjectTarget,
 ) -> Result<Vec<String>> {
     let bytes = match source.read(path).await {
         // the copy reports it
@@ -205,7 +205,7 @@ async fn list_files(
 async fn move_files(
     files: &[ObjectRef],
     source: &DocumentSource<'_>,
-    target: &ObjectTarget<'_>,
+    target: &ObjectTarget,
 ) -> Result<Result<Vec<MovedFile>, String>> {
     let Some((description, segments)) = files.split_first() else { return Ok(Ok(Vec::new())) };
     let of_segment = match source.read(&description.path).await? {
@@ -236,7 +236,7 @@ async fn move_files(
 }
 
 impl MovedFile {
-    fn new(part: SnapshotPart, target: &ObjectTarget<'_>, archived: &Entry, moved: &[u8]) -> Self {
+    fn new(part: SnapshotPart, target: &ObjectTarget, archived: &Entry, moved: &[u8]) -> Self {
         let restored = Entry {
             len: moved.len() as u64,
             hash: Sha256::of(moved).into(),

@@ -46,7 +46,7 @@ impl serde::Serialize for Notes {
 }
 
 impl Planner<'_> {
-    pub(super) fn note_new_root(&mut self, target: &ObjectTarget<'_>) {
+    pub(super) fn note_new_root(&mut self, target: &ObjectTarget) {
         if self.request.restores_objects() && target.from.prefix() != target.at.prefix() {
             self.notes.push(format!(
                 "the objects move from `{}` to `{}`: set Milvus's minio.rootPath to the new path",

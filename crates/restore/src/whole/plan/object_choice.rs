@@ -12,12 +12,13 @@ use eyrie_repository::{Error, ErrorKind, Result};
 
 use super::copies::{ArchivedObjects, Comparison, CopyPlan, ObjectAction, PlannedObjects};
 use super::milvus::{self, MilvusInstance};
+use super::objects::ObjectTarget;
 use super::planner::Planner;
 use super::point::restore_in_part;
 use super::{MovedFiles, ObjectsPlan, private_keys};
 use crate::render::describe_unknown_metadata;
 use crate::whole::object_findings::{ObjectFindings, Owners};
-use crate::whole::request::{ObjectMode, ObjectsTarget};
+use crate::whole::request::ObjectMode;
 
 /// How objects are handled.
 #[derive(Debug, Default)]
@@ -38,7 +39,7 @@ pub(in crate::whole) struct ChosenObjects {
     pub(in crate::whole) findings: ObjectFindings,
     pub(in crate::whole) owners: Owners,
     /// The bucket, with the object roots at the source and at the target.
-    pub(in crate::whole) target: Option<ObjectsTarget>,
+    pub(in crate::whole) target: Option<ObjectTarget>,
 }
 
 impl<'p> Planner<'p> {
@@ -70,7 +71,7 @@ impl<'p> Planner<'p> {
 
     /// Decides what is copied, or checks the bucket.
     pub(super) async fn choose_objects(&mut self, comparison: &Comparison<'_>) -> Result<ChosenObjects> {
-        let mut chosen = ChosenObjects { target: Some(comparison.target.resolved()), ..ChosenObjects::default() };
+        let mut chosen = ChosenObjects { target: Some(comparison.target.clone()), ..ChosenObjects::default() };
         chosen.findings.is_uncertain = self.check_unknown_metadata(comparison.instances).await?;
         chosen.findings.is_checked = true;
         let unchecked = comparison.instances.iter().filter(|instance| instance.references.is_none());

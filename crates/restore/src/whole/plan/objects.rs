@@ -19,22 +19,22 @@ use crate::whole::request::ObjectsTarget;
 use crate::whole::shards;
 
 /// [`ObjectsTarget`] with all defaults resolved.
-#[derive(Debug)]
-pub(in crate::whole) struct ObjectTarget<'a> {
-    pub(in crate::whole) bucket: &'a Bucket,
+#[derive(Debug, Clone)]
+pub(in crate::whole) struct ObjectTarget {
+    pub(in crate::whole) bucket: Bucket,
     /// The root path in the bucket.
     pub(in crate::whole) at: ObjectRoot,
     /// The object root at the source.
-    pub(super) from: ObjectRoot,
+    pub(in crate::whole) from: ObjectRoot,
     pub(super) into_existing: bool,
     /// Whether no target root was given, so that the source's is used.
     keeps_root: bool,
     bounds: ListingBounds,
 }
 
-impl<'a> ObjectTarget<'a> {
+impl ObjectTarget {
     /// `guessed` returns the likely object root of the source.
-    pub(super) fn new(to: &'a ObjectsTarget, guessed: impl FnOnce() -> ObjectRoot) -> Self {
+    pub(super) fn new(to: &ObjectsTarget, guessed: impl FnOnce() -> ObjectRoot) -> Self {
         let from = to.from.clone().unwrap_or_else(guessed);
         let was_folder = from.is_folder() || from.prefix().is_empty();
         let at = match &to.at {
@@ -44,7 +44,7 @@ impl<'a> ObjectTarget<'a> {
         };
         let keeps_root = to.at.is_none() && !was_folder;
         let bounds = ListingBounds::default();
-        Self { bucket: &to.bucket, at, from, into_existing: to.into_existing, keeps_root, bounds }
+        Self { bucket: to.bucket.clone(), at, from, into_existing: to.into_existing, keeps_root, bounds }
     }
 
     /// Lets a server be listed in several ranges at once. `sources` are the objects that it may have, by name.
@@ -55,24 +55,12 @@ impl<'a> ObjectTarget<'a> {
         self
     }
 
-    /// The inverse of [`ObjectTarget::resolved`].
-    pub(in crate::whole) fn of_resolved(to: &'a ObjectsTarget) -> Self {
-        Self::new(to, || ObjectRoot::bucket(""))
-    }
-
     /// Sets the actual object root of the source.
     pub(super) fn set_source_root(&mut self, root: ObjectRoot) {
         if self.keeps_root {
             self.at = root.clone();
         }
         self.from = root;
-    }
-
-    /// The same target, with both roots given.
-    pub(super) fn resolved(&self) -> ObjectsTarget {
-        let at = Some(self.at.clone());
-        let from = Some(self.from.clone());
-        ObjectsTarget { bucket: self.bucket.clone(), at, from, into_existing: self.into_existing }
     }
 
     /// The plan for this target without any object.
@@ -95,7 +83,7 @@ impl<'a> ObjectTarget<'a> {
 
     /// Whether an object of `len` bytes at the target lacks its end, or was deleted since the listing.
     pub(super) async fn is_cut(&self, source: &SourcePath, len: u64) -> Result<bool> {
-        match examine_in_bucket(self.bucket, &self.name(source), len).await {
+        match examine_in_bucket(&self.bucket, &self.name(source), len).await {
             Err(error) if error.is_not_found() => Ok(true),
             end => Ok(end? == FileEnd::Cut),
         }
@@ -103,7 +91,7 @@ impl<'a> ObjectTarget<'a> {
 
     /// The proof that a listed write has the content of `entry`. `None` if it can't have it, or the bucket allows no proof.
     pub(in crate::whole) fn prove(&self, listed: &ListedFile, entry: &Entry) -> Option<Proof> {
-        if listed.len == entry.len { prove_listed(self.bucket, listed.clone(), entry.hash) } else { None }
+        if listed.len == entry.len { prove_listed(&self.bucket, listed.clone(), entry.hash) } else { None }
     }
 
     /// The name in the archive for a name at the target.
@@ -140,7 +128,7 @@ impl Listing {
 }
 
 /// Lists the bucket below its root.
-pub(in crate::whole) async fn list_existing(to: &ObjectTarget<'_>) -> Result<Listing> {
+pub(in crate::whole) async fn list_existing(to: &ObjectTarget) -> Result<Listing> {
     let mut listing = Listing::default();
     let prefix = to.at.prefix();
     let mut listed = to.bucket.list_ahead(&prefix, &to.bounds);
@@ -163,7 +151,7 @@ pub(in crate::whole) async fn list_existing(to: &ObjectTarget<'_>) -> Result<Lis
 }
 
 /// Reads an object of the bucket, and returns whether it has its archived content.
-pub(super) async fn has_content(to: &ObjectTarget<'_>, entry: &Entry) -> Result<bool> {
+pub(super) async fn has_content(to: &ObjectTarget, entry: &Entry) -> Result<bool> {
     match to.bucket.file_hash(&to.name(&entry.source), entry.hash.kind()).await {
         Ok((_, hash)) => Ok(hash == entry.hash),
         // deleted since the listing
@@ -190,7 +178,7 @@ mod tests {
         for (from, at, source, name) in cases {
             let (from, at) = (Some(from.clone()), at.cloned());
             let to = ObjectsTarget { bucket: Bucket::memory(), at, from, into_existing: false };
-            let target = ObjectTarget::of_resolved(&to);
+            let target = ObjectTarget::new(&to, || ObjectRoot::bucket(""));
             assert_eq!(target.name(&SourcePath::new(source).unwrap()), name);
             assert_eq!(target.source(name).unwrap().as_str(), source);
             assert!(target.source("insert_log/../../etc/passwd").is_none());
@@ -201,7 +189,7 @@ mod tests {
     fn from_folder_to_folder_names_stay_and_absolute_paths_move() {
         let at = Some(ObjectRoot::folder("/new"));
         let to = ObjectsTarget { bucket: Bucket::memory(), at, from: None, into_existing: false };
-        let target = ObjectTarget::of_resolved(&to);
+        let target = ObjectTarget::new(&to, || ObjectRoot::bucket(""));
         assert_ne!(target.from, target.at);
         assert_eq!(target.name(&SourcePath::new("insert_log/1").unwrap()), "insert_log/1");
     }

@@ -376,7 +376,7 @@ impl<'p> Planner<'p> {
         &mut self,
         keys: &LiveKeys,
         wanted: Vec<Layout>,
-        target: &mut ObjectTarget<'_>,
+        target: &mut ObjectTarget,
         index: &Index,
     ) -> Result<Vec<MilvusInstance>> {
         let mut found = milvus::read(keys, self.timeline(), wanted, Some(&target.from), &mut self.notes);

@@ -15,7 +15,6 @@ use eyrie_repository::{Archive, Error, ErrorKind, HeldFiles, HeldPoint, Result, 
 use super::fallback::Attempt;
 use super::metadata::Metadata;
 use super::object_choice::ChosenObjects;
-use super::objects::ObjectTarget;
 use super::planner::Planner;
 use super::point::{self, Decision};
 use super::{ObjectAction, RestorePlan, metadata, private_keys};
@@ -64,9 +63,8 @@ impl PreparedRestore {
 
     /// The names in the target bucket whose present content is replaced.
     pub fn replaced_names(&self) -> impl Iterator<Item = String> {
-        let target = self.objects.target.as_ref().map(ObjectTarget::of_resolved);
         let replaced = self.objects.planned.values().filter(|object| object.action == ObjectAction::Replace);
-        replaced.filter_map(move |object| Some(target.as_ref()?.name(&object.entry.source)))
+        replaced.filter_map(move |object| Some(self.objects.target.as_ref()?.name(&object.entry.source)))
     }
 
     /// What the keys need for the queue that Milvus replays.
@@ -97,7 +95,7 @@ impl PreparedRestore {
 
     /// The prefix of the objects' names in the archive, if the plan was made without the object index.
     pub(crate) fn unchecked_prefix(&self) -> Option<String> {
-        Some(self.objects.target.as_ref().filter(|_| self.objects.is_unchecked)?.from.as_ref()?.prefix())
+        Some(self.objects.target.as_ref().filter(|_| self.objects.is_unchecked)?.from.prefix())
     }
 
     /// Whether the archive has no known damage, and all objects of this revision and of the newest one of its timeline.
@@ -122,9 +120,7 @@ impl PreparedRestore {
         *planned = moved.names().filter_map(|name| Some((name.clone(), unchanged.remove(name)?))).collect();
 
         let target = target.clone();
-        unchanged.into_iter().filter_map(move |(source, object)| {
-            Some((object.entry, ObjectTarget::of_resolved(target.as_ref()?).name(&source)))
-        })
+        unchanged.into_iter().filter_map(move |(source, object)| Some((object.entry, target.as_ref()?.name(&source))))
     }
 
     /// Lets the objects of a rebuilt Woodpecker go to this bucket instead of the target, under the same names.

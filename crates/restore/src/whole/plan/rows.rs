@@ -8,11 +8,11 @@ use eyrie_repository::{Point, Result, WritesEnd};
 
 use super::instances::{InstanceSplit, is_only_instance};
 use super::milvus::{MilvusInstance, queue_steps};
+use super::objects::ObjectTarget;
 use super::planner::Planner;
 use super::revisions;
 use crate::whole::live_keys::LiveKeys;
 use crate::whole::next_steps::StepContext;
-use crate::whole::request::ObjectsTarget;
 use crate::whole::rows::{
     PreparedRows, QueueAction, QueueSurvey, QueueTarget, ReplayKeys, RowPlanner, RowSource, RowsPlan, Surveyor,
     warn_of_hidden_deletes,
@@ -113,7 +113,7 @@ impl<'p> Planner<'p> {
         &mut self,
         keys: &LiveKeys,
         found: &[MilvusInstance],
-        objects: Option<&ObjectsTarget>,
+        objects: Option<&ObjectTarget>,
         context: &mut StepContext,
     ) -> Result<PlannedReplay> {
         let (request, line) = (self.request, self.timeline());

@@ -30,15 +30,15 @@ pub(super) enum Sameness {
 
 /// Compares the objects of a target with the archive.
 pub(super) struct ContentCheck<'a> {
-    target: &'a ObjectTarget<'a>,
+    target: &'a ObjectTarget,
     restored: RestoredProofs,
     trusts_index: bool,
 }
 
 impl<'a> ContentCheck<'a> {
     /// Reads the records that restores have left in the target.
-    pub(super) async fn begin(target: &'a ObjectTarget<'a>, listing: &Listing) -> Self {
-        let restored = RestoredProofs::read(target.bucket, listing.records.clone()).await;
+    pub(super) async fn begin(target: &'a ObjectTarget, listing: &Listing) -> Self {
+        let restored = RestoredProofs::read(&target.bucket, listing.records.clone()).await;
         Self { target, restored, trusts_index: true }
     }
 
@@ -57,7 +57,7 @@ impl<'a> ContentCheck<'a> {
 
     /// Reads the object unless a proof makes that needless.
     pub(super) async fn compare(&self, entry: &Entry, existing: &ListedFile) -> Result<Sameness> {
-        let (bucket, name) = (self.target.bucket, self.target.name(&entry.source));
+        let (bucket, name) = (&self.target.bucket, self.target.name(&entry.source));
         let is_large = entry.len >= PROVEN_BY_REQUEST_LEN_MIN;
         let current = || prove_current(bucket, &name, entry.len, entry.hash);
 
@@ -83,7 +83,7 @@ impl<'a> ContentCheck<'a> {
 
     /// A power failure can leave a local file with its size and time, and zeros in place of what was not synced.
     async fn may_be_zeroed(&self, name: &str, len: u64) -> bool {
-        let bucket = self.target.bucket;
+        let bucket = &self.target.bucket;
         let Some(folder) = bucket.local_folder() else { return false };
         let mut subfolders = bucket.subfolders().iter().map(String::as_str).chain([""]);
         if subfolders.any(|subfolder| has_hole(&folder.join(subfolder).join(name), len)) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use eyrie_milvus::rebuild::Rebuild;
-use eyrie_milvus::{LossImpact, ObjectRoot, References, ReleaseFault};
+use eyrie_milvus::{LossImpact, References, ReleaseFault};
 use eyrie_repository::findings::Warning;
 
 use super::milvus::MilvusInstance;
@@ -13,7 +13,7 @@ use super::planner::Planner;
 impl Planner<'_> {
     /// The lost Milvus may have served such a collection, if it had loaded the segments before it built these files.
     pub(super) fn omit_unloadable_statistics(&mut self, found: &[MilvusInstance], objects: &mut ChosenObjects) {
-        let is_local = objects.target.as_ref().and_then(|target| target.at.as_ref()).is_some_and(ObjectRoot::is_folder);
+        let is_local = objects.target.as_ref().is_some_and(|target| target.at.is_folder());
         if !is_local || self.request.key_changes().is_none() {
             return;
         }

@@ -50,7 +50,7 @@ impl Planner<'_> {
                 plan: Some(ObjectsPlan { wanted: required, ..target.describe() }),
                 keys_to_remove: milvus::keys_to_remove(&found, &target.at, request.changes.as_ref(), exists),
                 is_unchecked: true,
-                target: Some(target.resolved()),
+                target: Some(target),
                 ..ChosenObjects::default()
             };
             return Ok(Some((found, chosen)));

@@ -21,7 +21,8 @@ use super::{
 };
 use crate::limits::{LOG_IDS_PER_RESTORE, LOG_IDS_PER_TIMELINE};
 use crate::whole::live_keys::LiveKeys;
-use crate::whole::request::{Changes, ObjectsTarget, Request};
+use crate::whole::plan::ObjectTarget;
+use crate::whole::request::{Changes, Request};
 use crate::whole::rows::rescue::RescuedRows;
 use crate::whole::targets::MetadataTarget;
 
@@ -34,7 +35,7 @@ pub(in crate::whole) struct RowPlanner<'a> {
     pub(in crate::whole) layout: &'a Layout,
     pub(in crate::whole) milvus: &'a Catalog,
     /// Milvus's bucket, if objects are restored or checked.
-    pub(in crate::whole) objects: Option<&'a ObjectsTarget>,
+    pub(in crate::whole) objects: Option<&'a ObjectTarget>,
     /// Whether the old queue can belong to the point in time.
     pub(in crate::whole) may_keep_queue: bool,
     pub(in crate::whole) survey: &'a QueueSurvey,
@@ -141,17 +142,13 @@ impl RowPlanner<'_> {
 
     /// The keys of the segments that get rows, and that Milvus began after the revision.
     pub(super) fn list_new_segments(&self, rows: &ArchivedRows) -> Result<Vec<(Key, Vec<u8>)>> {
-        let roots = self.objects.and_then(|target| {
-            let at = target.at.clone()?;
-            // Milvus's root path begins at the top of the bucket.
-            let at = match target.bucket.prefix() {
-                "" => at,
-                above => ObjectRoot::bucket(&format!("{above}{}", at.prefix())),
-            };
-            Some((target.from.as_ref()?, at))
+        // Milvus's root path begins at the top of the bucket.
+        let at = self.objects.map(|target| match target.bucket.prefix() {
+            "" => target.at.clone(),
+            above => ObjectRoot::bucket(&format!("{above}{}", target.at.prefix())),
         });
 
-        match rows.replay.new_segments(roots.as_ref().map(|(from, at)| (*from, at))) {
+        match rows.replay.new_segments(self.objects.map(|target| &target.from).zip(at.as_ref())) {
             Ok(segments) => Ok(segments),
             // no Milvus starts without objects on such a queue
             Err(_) if self.changes.queue.is_private() => Ok(Vec::new()),
@@ -372,9 +369,7 @@ impl RowPlanner<'_> {
     }
 
     pub(super) fn bucket(&self) -> Option<(Bucket, String)> {
-        let target = self.objects?;
-        let root = target.at.as_ref().map(|root| root.prefix().trim_end_matches('/').to_owned());
-        Some((target.bucket.clone(), root.unwrap_or_default()))
+        self.objects.map(|target| (target.bucket.clone(), target.at.prefix().trim_end_matches('/').to_owned()))
     }
 }
 
