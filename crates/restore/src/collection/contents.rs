@@ -39,7 +39,6 @@ pub(super) struct Contents {
     pub(super) at_point: CollectionAtPoint,
     /// Each binlog, by its path below the folder of a backup.
     pub(super) binlogs: BTreeMap<String, Binlog>,
-    pub(super) verdict: CollectionVerdict,
     /// Its rows after the deletes, once they are counted.
     pub(super) live_rows: Option<u64>,
 }
@@ -93,23 +92,20 @@ impl Reader<'_> {
                 names.filter_map(|(name, path)| Some((path, Binlog::Archived((*intact.get(&name)?).clone()))));
             let mut binlogs: BTreeMap<String, Binlog> = archived.collect();
             let l0_segments = at_point.archived.backup.segments().filter(|segment| segment.is_l0);
-            let verdict = CollectionVerdict {
+            at_point.verdict = CollectionVerdict {
                 missing_objects: removed.missing.len() as u64,
                 missing_rows: removed.rows,
                 missing_deletes: removed.deletes,
-                unflushed_ms: at_point.unflushed_ms,
-                is_row_log_damaged: at_point.is_row_log_damaged,
-                omits_writes: at_point.omits_writes,
                 replayed: at_point.unflushed.as_ref().map(|unflushed| unflushed.writes),
                 l0_deletes: l0_segments.map(SegmentBackup::count_deletes).sum(),
                 compacted_segments: at_point.archived.compacted.len() as u64,
+                ..at_point.verdict
             };
             if let Some(unflushed) = &mut at_point.unflushed {
                 binlogs.append(&mut unflushed.move_into(&mut at_point.archived.backup));
             }
-            let contents = Contents { at_point, binlogs, verdict, live_rows: None };
-            self.explain(&contents);
-            all.push(contents);
+            self.explain(&at_point);
+            all.push(Contents { at_point, binlogs, live_rows: None });
         }
         Ok(all)
     }
@@ -186,21 +182,21 @@ impl Reader<'_> {
     }
 
     /// Puts the rest of the verdict into words.
-    fn explain(&mut self, contents: &Contents) {
-        let (name, verdict) = (contents.at_point.archived.name(), &contents.verdict);
-        match (verdict.unflushed_ms, contents.at_point.flushed_until_ms) {
+    fn explain(&mut self, at_point: &CollectionAtPoint) {
+        let (name, verdict) = (at_point.archived.name(), &at_point.verdict);
+        match (verdict.unflushed_ms, at_point.flushed_until_ms) {
             // if the row log ends early, its own warning says so
             _ if verdict.replayed.is_some() => {}
             (Some(period_ms), _) => self.warn(&name, CollectionWarning::Unflushed(period_ms)),
-            (None, Some(until)) if until < contents.at_point.at_ms => self.notes.push(format!(
+            (None, Some(until)) if until < at_point.at_ms => self.notes.push(format!(
                 "{name} had no unflushed inserts; deletes after {until} may have been only in the message queue"
             )),
             (None, _) => {}
         }
-        if contents.at_point.is_half_restored {
+        if at_point.is_half_restored {
             self.warn(&name, CollectionWarning::SnapshotRestoreUnfinished);
         }
-        for job in &contents.at_point.archived.unfinished_imports {
+        for job in &at_point.archived.unfinished_imports {
             self.notes.push(format!("{name}: import {job} was running or not committed, so its rows are left out"));
         }
         if verdict.l0_deletes > 0 {
@@ -282,7 +278,7 @@ impl Contents {
             aliases: backup.aliases.clone(),
             grants: Vec::new(),
             load: is_load_wanted(&backup.load_state) && backup.has_index,
-            verdict: self.verdict.clone(),
+            verdict: self.at_point.verdict.clone(),
         }
     }
 }

@@ -5,16 +5,16 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_archive::{Catalog, PointInTime, Revision, Timeline, TimelineId, UnixMillis};
+use eyrie_archive::{PointInTime, Revision, Timeline, TimelineId, UnixMillis};
 use eyrie_milvus::history::{Action, MilvusEvent, Subject};
 use eyrie_milvus::ids::CollectionId;
 use eyrie_milvus::logical::CollectionName;
 use eyrie_milvus::wal::is_collection;
 use eyrie_milvus_backup::restore::staged::StagedCollection;
 
-use eyrie_repository::{Archive, Result};
+use eyrie_repository::Result;
 
-use super::point::Wanted;
+use super::point::{Reader, Wanted};
 use crate::history::{History, HistoryEntry, HistoryQuery};
 use crate::limits::DROP_SERIES_PAUSE_MS;
 
@@ -56,71 +56,61 @@ pub(super) struct Drops {
     pub(super) may_exist_again: bool,
 }
 
-/// Searches one timeline, or all from the newest on. The drops of the `ignored` collections do not count, but those of
-/// their partitions do.
-pub(super) async fn find(
-    archive: &Archive,
-    catalog: &Catalog,
-    wanted: &Wanted,
-    timeline: Option<TimelineId>,
-    root: Option<&str>,
-    ignored: &[CollectionId],
-) -> Result<Drops> {
-    let lines = catalog.timelines().rev().filter(|line| timeline.is_none_or(|id| id == line.id));
-    for (age, line) in lines.enumerate() {
-        let drops = find_in_timeline(archive, catalog, wanted, line, root, ignored).await?;
-        if !drops.last.is_empty() {
-            return Ok(Drops { may_exist_again: drops.may_exist_again || age > 0, ..drops });
+impl Reader<'_> {
+    /// Searches one timeline, or all from the newest on. The drops of the `ignored` collections do not count, but those
+    /// of their partitions do.
+    pub(super) async fn search_drops(&self, timeline: Option<TimelineId>, ignored: &[CollectionId]) -> Result<Drops> {
+        let lines = self.catalog.timelines().rev().filter(|line| timeline.is_none_or(|id| id == line.id));
+        for (age, line) in lines.enumerate() {
+            let drops = self.search_timeline(line, ignored).await?;
+            if !drops.last.is_empty() {
+                return Ok(Drops { may_exist_again: drops.may_exist_again || age > 0, ..drops });
+            }
         }
+        Ok(Drops { may_exist_again: true, ..Drops::default() })
     }
-    Ok(Drops { may_exist_again: true, ..Drops::default() })
-}
 
-/// Whether the key of the collection was deleted. Milvus marks a collection as dropped before it does that.
-pub(super) async fn is_deletion(archive: &Archive, catalog: &Catalog, drop: &FoundDrop) -> Result<bool> {
-    let line = catalog.required_timeline(drop.timeline)?;
-    let Some(piece) = line.chain_after(drop.revision.before()).next().filter(|_| !drop.is_partition) else {
-        return Ok(false);
-    };
-    let segment = archive.hold_as_read().await.read_segment(&piece.segment).await?;
-
-    let suffix = format!("/{}", drop.id);
-    let changes = segment.revisions.iter().filter(|changes| changes.revision == drop.revision);
-    let mut deleted = changes.flat_map(|changes| &changes.events).filter(|event| event.value().is_none());
-    Ok(deleted.any(|event| is_collection(event.key()) && event.key().ends_with(suffix.as_bytes())))
-}
-
-async fn find_in_timeline(
-    archive: &Archive,
-    catalog: &Catalog,
-    wanted: &Wanted,
-    line: &Timeline,
-    root: Option<&str>,
-    ignored: &[CollectionId],
-) -> Result<Drops> {
-    let mut steps_back = 1;
-    loop {
-        let start = line.fulls.values().rev().nth(steps_back - 1).filter(|_| steps_back < line.fulls.len());
-        let query = HistoryQuery {
-            since: start.map(|full| PointInTime::Revision(full.taken.revision.next())),
-            timeline: Some(line.id),
-            root: root.map(str::to_owned),
-            kinds: ["collection", "partition", "alias"].iter().flat_map(|kind| kind.parse()).collect(),
-            ..HistoryQuery::default()
+    /// Whether the key of the collection was deleted. Milvus marks a collection as dropped before it does that.
+    pub(super) async fn is_deletion(&self, drop: &FoundDrop) -> Result<bool> {
+        let Self { archive, catalog, .. } = self;
+        let line = catalog.required_timeline(drop.timeline)?;
+        let Some(piece) = line.chain_after(drop.revision.before()).next().filter(|_| !drop.is_partition) else {
+            return Ok(false);
         };
-        let mut entries = Vec::new();
-        let mut keep = |entry: HistoryEntry| entries.push(entry);
-        History::new(archive.clone(), query, catalog)?.advance(catalog, &mut keep).await?;
+        let segment = archive.hold_as_read().await.read_segment(&piece.segment).await?;
 
-        let drops = select(&entries, wanted, ignored);
-        let Some(start) = start else { return Ok(drops) };
-        let sees_all_steps = |oldest: &FoundDrop| oldest.at_ms.since(start.taken.taken_at_ms) > DROP_SERIES_PAUSE_MS;
-        // an application may have created an empty collection of that name, which was dropped to make room
-        let has_rows = drops.last.iter().chain(&drops.earlier).any(|drop| drop.rows > 0);
-        if has_rows && drops.last.last().is_some_and(sees_all_steps) {
-            return Ok(drops);
+        let suffix = format!("/{}", drop.id);
+        let changes = segment.revisions.iter().filter(|changes| changes.revision == drop.revision);
+        let mut deleted = changes.flat_map(|changes| &changes.events).filter(|event| event.value().is_none());
+        Ok(deleted.any(|event| is_collection(event.key()) && event.key().ends_with(suffix.as_bytes())))
+    }
+
+    async fn search_timeline(&self, line: &Timeline, ignored: &[CollectionId]) -> Result<Drops> {
+        let mut steps_back = 1;
+        loop {
+            let start = line.fulls.values().rev().nth(steps_back - 1).filter(|_| steps_back < line.fulls.len());
+            let query = HistoryQuery {
+                since: start.map(|full| PointInTime::Revision(full.taken.revision.next())),
+                timeline: Some(line.id),
+                root: self.root.map(str::to_owned),
+                kinds: ["collection", "partition", "alias"].iter().flat_map(|kind| kind.parse()).collect(),
+                ..HistoryQuery::default()
+            };
+            let mut entries = Vec::new();
+            let mut keep = |entry: HistoryEntry| entries.push(entry);
+            History::new(self.archive.clone(), query, &self.catalog)?.advance(&self.catalog, &mut keep).await?;
+
+            let drops = select(&entries, &self.wanted, ignored);
+            let Some(start) = start else { return Ok(drops) };
+            let sees_all_steps =
+                |oldest: &FoundDrop| oldest.at_ms.since(start.taken.taken_at_ms) > DROP_SERIES_PAUSE_MS;
+            // an application may have created an empty collection of that name, which was dropped to make room
+            let has_rows = drops.last.iter().chain(&drops.earlier).any(|drop| drop.rows > 0);
+            if has_rows && drops.last.last().is_some_and(sees_all_steps) {
+                return Ok(drops);
+            }
+            steps_back *= 2;
         }
-        steps_back *= 2;
     }
 }
 

@@ -118,7 +118,7 @@ fn describe(job: &StagedCollection, contents: &Contents, outcome: StagedOutcome)
         search_results: outcome.search_results,
         aliases: outcome.aliases,
         replaced: outcome.replaced.map(|name| name.to_string()),
-        complete: contents.verdict.has_all_rows(),
+        complete: contents.at_point.verdict.has_all_rows(),
         left_to_do: outcome.left_to_do,
     }
 }

@@ -20,6 +20,7 @@ use serde::Serialize;
 
 use super::contents::Contents;
 use super::copy::{advise_on_archive, copy_binlogs};
+use super::metadata::CollectionAtPoint;
 use super::point::{Reader, Wanted};
 use super::text::refusal;
 use super::{PlannedCollection, RestorePoint, Selection};
@@ -190,9 +191,9 @@ impl PreparedExport {
     }
 
     fn incomplete(&self) -> Vec<FailedCollection> {
-        let incomplete = self.contents.iter().filter(|collection| !collection.verdict.is_complete());
-        let described = incomplete.map(|Contents { at_point, verdict, .. }| {
-            let name = at_point.archived.name();
+        let incomplete = self.contents.iter().map(|one| &one.at_point).filter(|one| !one.verdict.is_complete());
+        let described = incomplete.map(|CollectionAtPoint { archived, verdict, .. }| {
+            let name = archived.name();
             let unflushed = if verdict.is_row_log_damaged { ", and the writes in a damaged row log" } else { "" };
             let rows = plural(verdict.missing_rows, "row");
             let deletes = plural(verdict.missing_deletes, "delete");

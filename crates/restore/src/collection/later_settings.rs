@@ -5,7 +5,7 @@ use eyrie_archive::{PointInTime, TimelineId};
 use eyrie_milvus::logical::is_load_wanted;
 use eyrie_repository::Result;
 
-use super::drops::{self, FoundDrop};
+use super::drops::FoundDrop;
 use super::metadata::{CollectionAtPoint, Instance};
 use super::point::Reader;
 
@@ -16,7 +16,7 @@ impl Reader<'_> {
         collections: &mut [&mut CollectionAtPoint],
         timeline: Option<TimelineId>,
     ) -> Result<()> {
-        let found = drops::find(self.archive, &self.catalog, &self.wanted, timeline, self.root, &[]).await?;
+        let found = self.search_drops(timeline, &[]).await?;
         for collection in collections {
             let is_own = |drop: &&FoundDrop| drop.id.0 == collection.archived.backup.collection_id && !drop.is_truncate;
             let Some(drop) = found.last.iter().chain(&found.earlier).find(is_own) else { continue };

@@ -65,8 +65,8 @@ pub async fn count_restored_rows(archive: &Archive, plan: &RestorePlan) -> Resul
 
     let mut counts = BTreeMap::new();
     for contents in reader.find_binlogs(collections, &Reporter::none()).await? {
-        let has_same_writes = until.is_some() == contents.verdict.replayed.is_some();
-        if contents.verdict.is_complete()
+        let has_same_writes = until.is_some() == contents.at_point.verdict.replayed.is_some();
+        if contents.at_point.verdict.is_complete()
             && has_same_writes
             && let Ok(count) = contents.count_rows(archive, until).await
         {

@@ -11,6 +11,7 @@ use eyrie_repository::archive::archive_reader::KeySpace;
 use eyrie_repository::findings::Warning;
 use eyrie_repository::{Archive, Error, ErrorKind, HeldFiles, Result};
 
+use super::CollectionVerdict;
 use super::point::Wanted;
 use super::text::refusal;
 use super::unflushed::Unflushed;
@@ -40,12 +41,8 @@ pub(super) struct CollectionAtPoint {
     pub(super) at_ms: UnixMillis,
     /// The version of its Milvus, or else its release line.
     pub(super) version: String,
-    /// The period of writes that were only in the message queue, unless it was idle.
-    pub(super) unflushed_ms: Option<u64>,
-    /// Whether it lacks writes because a file of the row log is damaged.
-    pub(super) is_row_log_damaged: bool,
-    /// Whether it lacks writes of the row log for another reason.
-    pub(super) omits_writes: bool,
+    /// Complete once its binlogs were looked up in the archive.
+    pub(super) verdict: CollectionVerdict,
     /// Whether Milvus had not finished restoring a snapshot into it.
     pub(super) is_half_restored: bool,
     /// All writes up to this time are in its binlogs.
@@ -125,9 +122,7 @@ impl<'k> Instance<'k> {
             revision: self.keys.revision,
             at_ms: self.keys.at_ms,
             version: self.layout.versions.last().cloned().unwrap_or_else(|| self.layout.release().to_string()),
-            unflushed_ms: self.unflushed_ms.get(&id).copied(),
-            is_row_log_damaged: false,
-            omits_writes: false,
+            verdict: CollectionVerdict { unflushed_ms: self.unflushed_ms.get(&id).copied(), ..Default::default() },
             is_half_restored: self.half_restored.contains(&id),
             flushed_until_ms: self.checkpoints.get(&id).and_then(|at| at.unix_ms().try_into().ok()).map(UnixMillis),
             sizes: self.sizes.get(&id).cloned().unwrap_or_default(),

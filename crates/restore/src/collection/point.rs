@@ -17,7 +17,7 @@ use eyrie_repository::wording::name_part;
 use eyrie_repository::{Archive, Error, ErrorKind, RequestedPoint, Result};
 
 use super::copy::advise_on_archive;
-use super::drops::{self, Drops, FoundDrop};
+use super::drops::{Drops, FoundDrop};
 use super::metadata::{self, CollectionAtPoint};
 use super::text::{check_name, refusal};
 use super::unflushed::Until;
@@ -259,12 +259,12 @@ impl<'a> Reader<'a> {
     /// The drops of the selection. The drop of a collection is that of a partition only if it still had that.
     async fn find_drops(&self, timeline: Option<TimelineId>) -> Result<Drops> {
         let mut ignored = Vec::new();
-        let mut found = drops::find(self.archive, &self.catalog, &self.wanted, timeline, self.root, &ignored).await?;
+        let mut found = self.search_drops(timeline, &ignored).await?;
         while let Some(drop) = found.last.first()
             && self.lacks_partition(drop).await?
         {
             ignored.push(drop.id);
-            let earlier = drops::find(self.archive, &self.catalog, &self.wanted, timeline, self.root, &ignored).await?;
+            let earlier = self.search_drops(timeline, &ignored).await?;
             // The error for this drop lists the partitions that there were.
             if earlier.last.is_empty() {
                 break;
@@ -311,7 +311,7 @@ impl<'a> Reader<'a> {
         let partition = self.wanted.partition.clone();
         if !drop.is_exact {
             self.warn(&drop.name, CollectionWarning::DroppedInGap { partition, from_ms: keys.at_ms, to_ms: at_ms });
-        } else if drops::is_deletion(self.archive, &self.catalog, drop).await? {
+        } else if self.is_deletion(drop).await? {
             self.warn(&drop.name, CollectionWarning::KeyDeleted { partition, at_ms });
         } else {
             let name = name_part(&drop.name, partition.as_deref());

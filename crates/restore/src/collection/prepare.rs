@@ -271,7 +271,7 @@ impl Planner<'_> {
             let cause = format!("Milvus already has a collection {target}, with {}", plural(rows, "flushed row"));
             return Err(Error::new(ErrorKind::Request, cause).advise(Remedy::RenameOrReplace(self.other_name())));
         }
-        if !contents.verdict.is_complete() {
+        if !contents.at_point.verdict.is_complete() {
             let cause = format!("{target} cannot be replaced, because the collection in the archive is incomplete");
             return Err(Error::new(ErrorKind::Request, cause).advise(Remedy::RestoreBeside(self.other_name())));
         }
@@ -300,7 +300,7 @@ impl Planner<'_> {
         let point = RequestedPoint::named(moment, Some(point.timeline));
 
         let swap = match partition {
-            _ if !contents.verdict.is_complete() => PartitionSwap::Never,
+            _ if !contents.at_point.verdict.is_complete() => PartitionSwap::Never,
             DEFAULT_PARTITION => PartitionSwap::WithCollection,
             _ => PartitionSwap::AfterDrop,
         };

@@ -108,8 +108,8 @@ impl Reader<'_> {
                 return Err(refuse_damage(&format!("see `{list}`", list = command!("list"))));
             }
             for collection in collections.iter_mut() {
-                collection.is_row_log_damaged = is_damaged;
-                collection.omits_writes |= rows.is_none() && gap.is_some();
+                collection.verdict.is_row_log_damaged = is_damaged;
+                collection.verdict.omits_writes |= rows.is_none() && gap.is_some();
             }
             let Some(mut rows) = rows else {
                 let names = names_of(collections.iter());
@@ -154,10 +154,10 @@ impl Reader<'_> {
             for (change, outcome) in changes {
                 for collection in collections.iter_mut().filter(|one| change.broadcast.collection == Some(id_of(one))) {
                     let has_later_writes = matches!(outcome, ChangeOutcome::LeftOut(_, 1..));
-                    collection.omits_writes |=
+                    collection.verdict.omits_writes |=
                         matches!(change.broadcast.kind, BroadcastKind::CommitImport(_) | BroadcastKind::Backfill);
                     // The writes after a truncate are not wanted in the state before it.
-                    collection.omits_writes |=
+                    collection.verdict.omits_writes |=
                         has_later_writes && !(self.is_before_drop && change.broadcast.kind.removes_rows());
                 }
                 ChangeWarning::new(change.broadcast, &milvus, outcome).add_to(&mut self.warnings);
@@ -299,25 +299,25 @@ impl Reader<'_> {
             let (id, name) = (id_of(collection), collection.archived.name());
             let segments = match conversion.builder.segments(id) {
                 _ if rows.unread.contains(&id) => {
-                    collection.omits_writes = true;
+                    collection.verdict.omits_writes = true;
                     self.warn(&name, CollectionWarning::Unread);
                     continue;
                 }
                 Err(fault) => {
-                    collection.omits_writes = true;
+                    collection.verdict.omits_writes = true;
                     self.warn(&name, CollectionWarning::Unconvertible(fault.to_string()));
                     continue;
                 }
                 Ok(segments) => segments,
             };
             if let Some(later) = rows.left_out.later_rows.get(&id).filter(|_| !is_partition) {
-                collection.omits_writes = true;
+                collection.verdict.omits_writes = true;
                 self.warn(&name, CollectionWarning::LaterSchema { rows: *later, revision: collection.revision });
             }
 
             let binlogs = conversion.binlogs.remove(&id).unwrap_or_default();
             collection.unflushed = Some(Unflushed::new(rows, segments, binlogs, is_partition));
-            collection.unflushed_ms = match conversion.cut.required {
+            collection.verdict.unflushed_ms = match conversion.cut.required {
                 _ if rows.warnings.is_empty() => None,
                 PointInTime::Time(at_ms) => Some(at_ms.since(rows.until_ms)),
                 _ => Some(collection.at_ms.since(rows.until_ms)),
@@ -331,7 +331,9 @@ impl Reader<'_> {
             unusable.push(RowWarning::UnknownLeftOut(conversion.unknown));
         }
         let has_gap = rows.warnings.iter().any(|warning| matches!(warning, RowWarning::Gap { .. }));
-        collections.iter_mut().for_each(|collection| collection.omits_writes |= has_gap || !unusable.is_empty());
+        collections
+            .iter_mut()
+            .for_each(|collection| collection.verdict.omits_writes |= has_gap || !unusable.is_empty());
         let doubtful = (conversion.doubtful > 0).then_some(RowWarning::DeletesNearDrop(conversion.doubtful));
         if !names.is_empty() {
             let all = rows.warnings.iter().chain(&unusable).chain(&doubtful);

@@ -22,7 +22,7 @@ use eyrie_repository::wording::plural;
 
 pub(crate) use self::objects::{copy as copy_object, replace as replace_object};
 use super::live_keys::LiveKeys;
-use super::next_steps::{NextStep, Outcome};
+use super::next_steps::NextStep;
 use super::object_findings::ObjectFindings;
 use super::owners::Owners;
 use super::plan::{PreparedRestore, StoreCheck, check_store};
@@ -163,14 +163,12 @@ impl PreparedRestore {
     }
 
     async fn next_steps(&self, reporter: &Reporter) -> Vec<NextStep> {
-        let Self { request, plan, objects, step_context, .. } = self;
-        let findings = &objects.findings;
-        let outcome = Outcome { request, plan, findings, context: step_context };
+        let Self { request, plan, .. } = self;
         if request.shard.is_some() {
-            return outcome.after_shard();
+            return self.after_shard();
         }
         if let Some(metadata) = &request.metadata {
-            return outcome.after_metadata(metadata);
+            return self.after_metadata(metadata);
         }
 
         let roots: Vec<String> = plan.milvus.iter().map(|milvus| milvus.root.clone()).collect();
@@ -181,7 +179,7 @@ impl PreparedRestore {
             }
             _ => StoreCheck::Unknown,
         };
-        outcome.after_objects(&store)
+        self.after_objects(&store)
     }
 }
 

@@ -8,12 +8,13 @@ use eyrie_repository::archive::catalog::is_dead;
 use eyrie_repository::findings::{RowWarning, Warning};
 use eyrie_text::{command, command_name, printable};
 
-use super::{NextStep, Outcome, quote};
+use super::{NextStep, quote};
 use crate::render::Operation;
 use crate::whole::agent::PlannedAgent;
+use crate::whole::plan::PreparedRestore;
 use crate::whole::rows::{OldQueueUse, QueueTarget};
 
-impl Outcome<'_> {
+impl PreparedRestore {
     pub(super) fn continue_backup(&self) -> NextStep {
         let invocation = &self.request.invocation;
         if invocation.archive.as_ref().is_some_and(|archive| archive.as_of.is_some()) {
@@ -50,7 +51,7 @@ impl Outcome<'_> {
         };
         let is_elsewhere =
             self.request.changes.as_ref().is_some_and(|changes| changes.queue_use == OldQueueUse::Untouched);
-        let is_running = !is_elsewhere && self.context.backup.as_ref().is_some_and(is_alive_here);
+        let is_running = !is_elsewhere && self.step_context.backup.as_ref().is_some_and(is_alive_here);
         let target = self.request.changes.as_ref().map(|changes| &changes.queue).filter(|_| self.plan.rows.is_some());
         match (&invocation.config_file, target) {
             (Some(_), Some(QueueTarget::Named(queue))) if invocation.queue.as_ref() != Some(queue) => {

@@ -13,9 +13,7 @@ use eyrie_repository::findings::FollowUp;
 use eyrie_repository::wording::quoted;
 use eyrie_text::{command, printable, shell_word};
 
-use super::object_findings::ObjectFindings;
-use super::plan::{RestorePlan, StoreCheck};
-use super::request::Request;
+use super::plan::{PreparedRestore, StoreCheck};
 use super::settings::RestoredStore;
 use super::targets::{ClusterTarget, MemberTarget, MetadataTarget, name_server};
 use crate::render::{KEEP_QUEUE_CONDITION, Operation};
@@ -23,14 +21,6 @@ use crate::render::{KEEP_QUEUE_CONDITION, Operation};
 /// The restored settings have the addresses of the original.
 const BESIDE_ORIGINAL: &str = "If the original Milvus is still running, FIRST give the restored Milvus its own \
     etcd.endpoints, ports and localStorage.path. On the same etcd, each Milvus deletes the other's data.";
-
-/// What the restore has done.
-pub(super) struct Outcome<'a> {
-    pub(super) request: &'a Request,
-    pub(super) plan: &'a RestorePlan,
-    pub(super) findings: &'a ObjectFindings,
-    pub(super) context: &'a StepContext,
-}
 
 /// What the planner knows for the next steps.
 #[derive(Debug, Default)]
@@ -93,11 +83,12 @@ impl serde::Serialize for NextStep {
     }
 }
 
-impl Outcome<'_> {
+impl PreparedRestore {
     /// The steps after a restore of metadata.
     pub(super) fn after_metadata(&self, metadata: &MetadataTarget) -> Vec<NextStep> {
         let changes = self.request.changes.as_ref().filter(|_| !self.plan.milvus.is_empty());
-        let empties_queue = changes.is_some() && !self.context.keeps_queue && !self.context.queue_steps.is_empty();
+        let empties_queue =
+            changes.is_some() && !self.step_context.keeps_queue && !self.step_context.queue_steps.is_empty();
         let mut steps = Vec::from_iter(empties_queue.then(|| self.queue_choice()));
         steps.extend(self.stop_original());
         // A second etcd would take the ports of the one inside Milvus, and may upgrade the directory beyond its release.
@@ -106,7 +97,7 @@ impl Outcome<'_> {
         }
 
         if empties_queue {
-            steps.extend(self.context.queue_steps.iter().map(NextStep::new));
+            steps.extend(self.step_context.queue_steps.iter().map(NextStep::new));
         }
         let milvus = changes.map(|_| self.obstacle().unwrap_or_else(|| self.start_milvus()));
         // only a backup that has read the rebuilt queue can check what Milvus stores of it
@@ -161,13 +152,13 @@ impl Outcome<'_> {
     /// Explains what the old message queue still has, before a later step empties it.
     fn queue_choice(&self) -> NextStep {
         let holds = "the old message queue has the only copy of the inserts and deletes that Milvus had not flushed";
-        if !self.context.may_keep_queue || self.request.operation() != Operation::Restore {
+        if !self.step_context.may_keep_queue || self.request.operation() != Operation::Restore {
             return NextStep::new(format!(
                 "keep a copy of the queue if you may still need it: {holds}. --keep-queue would replay these writes, \
                  but works only for the newest point in time and the same Milvus release"
             ));
         }
-        let (when, keep) = match self.context.may_be_moved_aside {
+        let (when, keep) = match self.step_context.may_be_moved_aside {
             true => ("before you start Milvus", "move its files back from the two folders named *.before-restore-*"),
             false => ("first", "leave the queue as it is"),
         };
@@ -262,19 +253,19 @@ impl Outcome<'_> {
 
     /// Why Milvus is not ready to run, and what to do about it.
     fn obstacle(&self) -> Option<NextStep> {
-        if !self.findings.is_checked {
+        if !self.objects.findings.is_checked {
             return Some(self.unchecked_objects());
         }
-        if self.findings.has_lost() {
+        if self.objects.findings.has_lost() {
             return Some(NextStep::new(format!(
                 "before you start Milvus, put the missing objects into the bucket if you have another copy of them. \
                  Without these objects, Milvus cannot load {}. The other collections have all their objects. If you \
                  have no copy, `{heal}` shows how to give up only the affected segments",
-                self.findings.incomplete_collections(),
+                self.objects.findings.incomplete_collections(),
                 heal = command!("heal")
             )));
         }
-        self.findings.is_uncertain.then(|| {
+        self.objects.findings.is_uncertain.then(|| {
             NextStep::new(
                 "objects may be missing or wrong (see the warnings). Run Milvus with dataCoord.enableGarbageCollection \
                  set to false until you have checked the collections",
@@ -286,16 +277,16 @@ impl Outcome<'_> {
         let point = self.plan.point.into();
         let has_bucket = self.request.invocation.has_bucket;
         let stopped = "no objects were restored or checked, so keep Milvus stopped";
-        if !self.context.has_archived_objects {
+        if !self.step_context.has_archived_objects {
             let text = format!("{stopped} until you know that its bucket is intact. Check the bucket");
             return self.propose(text, FollowUp::CheckBucket { point, has_bucket });
         }
-        let restore = FollowUp::RestoreObjects { point, is_partial: !self.context.is_complete, has_bucket };
+        let restore = FollowUp::RestoreObjects { point, is_partial: !self.step_context.is_complete, has_bucket };
         self.propose(format!("{stopped}. Check the bucket, and restore the missing objects"), restore)
     }
 
     fn start_milvus(&self) -> NextStep {
-        if let roots @ [_, ..] = &self.findings.unchecked_roots[..] {
+        if let roots @ [_, ..] = &self.objects.findings.unchecked_roots[..] {
             let roots = quoted(roots);
             return NextStep::new(format!(
                 "start Milvus, except for {roots}. Before you start such a Milvus, check that its bucket is intact"
