@@ -130,9 +130,9 @@ impl OpenRequest {
             partial: self.partial,
             scratch: archive.scratch.clone(),
             disable_auth: self.disable_auth,
-            invocation: self.invocation,
+            invocation: Invocation { checks_objects_later: self.checks_later, ..self.invocation },
         };
-        let restore = whole::prepare_with(archive, request, self.checks_later, reporter).await?;
+        let restore = whole::prepare(archive, request, reporter).await?;
         Ok(PreparedOpen { restore, changes, rewritten })
     }
 }

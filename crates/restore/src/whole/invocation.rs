@@ -54,6 +54,9 @@ pub struct Invocation {
     /// The user asks to replace the damaged objects of a bucket, and nothing else. Existing objects are then read even
     /// if their listing is unchanged.
     pub only_repairs_objects: bool,
+    /// The caller compares the objects with the object index later. A large index is then not read if the catalog calls
+    /// the point in time complete.
+    pub checks_objects_later: bool,
 }
 
 impl Invocation {

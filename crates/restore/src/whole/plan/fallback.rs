@@ -19,8 +19,6 @@ const REPLICAS_LIMIT: Duration = Duration::from_secs(5);
 /// A request that is being planned.
 pub(super) struct Attempt<'a> {
     pub(super) request: &'a Request,
-    /// Whether the caller compares the objects with the index later, so that a large one need not be read.
-    pub(super) may_skip_index: bool,
     pub(super) reporter: &'a Reporter,
     pub(super) began: Instant,
 }

@@ -56,7 +56,6 @@ pub(crate) use self::instances::is_only_instance;
 pub(super) use self::milvus_snapshots::{MovedFile, MovedFiles};
 pub use self::notes::Notes;
 pub(super) use self::objects::{Listing, ObjectTarget, list_existing};
-pub(crate) use self::prepare::prepare_with;
 pub use self::prepare::{PreparedRestore, prepare};
 pub use self::rpo::{Rpo, UnflushedCollection};
 use super::live_keys::Digest;

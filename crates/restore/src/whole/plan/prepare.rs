@@ -140,29 +140,13 @@ impl PreparedRestore {
 ///
 /// # Errors
 /// What is missing, conflicting or wrong, and how to correct the request.
-pub async fn prepare(archive: &Archive, request: Request, reporter: &Reporter) -> Result<PreparedRestore> {
-    prepare_with(archive, request, false, reporter).await
-}
-
-/// Like [`prepare`]. With `may_skip_index`, a large object index is not read if the catalog calls the point in time
-/// complete. See [`PreparedRestore::unchecked_prefix`].
 #[boxed(?Send)]
-pub(crate) async fn prepare_with(
-    archive: &Archive,
-    request: Request,
-    may_skip_index: bool,
-    reporter: &Reporter,
-) -> Result<PreparedRestore> {
+pub async fn prepare(archive: &Archive, request: Request, reporter: &Reporter) -> Result<PreparedRestore> {
     let renderer = request.invocation.renderer.clone();
-    plan_request(archive, request, may_skip_index, reporter).await.map_err(|error| renderer.complete(error))
+    plan_request(archive, request, reporter).await.map_err(|error| renderer.complete(error))
 }
 
-async fn plan_request(
-    archive: &Archive,
-    mut request: Request,
-    may_skip_index: bool,
-    reporter: &Reporter,
-) -> Result<PreparedRestore> {
+async fn plan_request(archive: &Archive, mut request: Request, reporter: &Reporter) -> Result<PreparedRestore> {
     let began = Instant::now();
     if request.shard.is_some() {
         restrict_to_shard(&mut request)?;
@@ -183,7 +167,7 @@ async fn plan_request(
     }
     request.invocation.warnings.splice(..0, moved);
 
-    let attempt = Attempt { request: &request, may_skip_index, reporter, began };
+    let attempt = Attempt { request: &request, reporter, began };
     let prepared = attempt.plan_in_any_copy(archive, reading).await?;
     if let Some(to) = &request.metadata {
         to.has_marker(&prepared.plan)?;
@@ -216,10 +200,9 @@ pub(super) async fn plan_once(attempt: &Attempt<'_>, detour: &Detour, damage: &[
     }
 
     let needed = catalog.keys_needed(catalog.required_timeline(chosen.timeline)?, chosen.revision, None);
-    let attempt = Attempt { may_skip_index: attempt.may_skip_index && notes.is_empty(), ..*attempt };
     let planned = async {
         let metadata = metadata::read(&point, &request.scratch, attempt.reporter).await?;
-        let planner = Planner::new(&attempt, catalog, chosen, &point, metadata.at_ms).await;
+        let planner = Planner::new(attempt, catalog, chosen, &point, metadata.at_ms).await;
         Planner { notes, warnings, ..planner }.plan_consistent_point(metadata).await
     };
     planned.await.map_err(|error| private_keys::name_missing(error, &needed, identities))

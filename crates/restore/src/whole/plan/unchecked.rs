@@ -8,6 +8,7 @@ use eyrie_milvus::rebuild::is_packed_index;
 use eyrie_milvus::{Layout, LossImpact, ObjectRef, ObjectRoot, References};
 use eyrie_repository::Result;
 use eyrie_repository::archive::index::{Lookup, is_damage};
+use eyrie_repository::findings::Warning;
 
 use super::milvus::{self, MilvusInstance};
 use super::object_choice::ChosenObjects;
@@ -27,7 +28,7 @@ impl Planner<'_> {
     ) -> Result<Option<(Vec<MilvusInstance>, ChosenObjects)>> {
         let request = self.request;
         let ObjectMode::Restore(to) = &request.objects else { return Ok(None) };
-        if !self.attempt.may_skip_index || !self.is_large_and_complete() {
+        if !request.invocation.checks_objects_later || !self.is_large_and_complete() {
             return Ok(None);
         }
 
@@ -61,7 +62,8 @@ impl Planner<'_> {
     /// Whether the catalog knows of nothing that the point in time lacks, and a lookup is much cheaper than the index.
     fn is_large_and_complete(&self) -> bool {
         let catalog = self.catalog;
-        let is_intact = catalog.lost_records().next().is_none()
+        let is_intact = !self.warnings.iter().any(|warning| matches!(warning, Warning::CatalogDamaged { .. }))
+            && catalog.lost_records().next().is_none()
             && catalog.pieces().all(|(_, piece)| !catalog.is_damaged(&piece.stored.path));
         catalog.is_format_2()
             && catalog.totals().objects > OPEN_READS_INDEX_MAX
