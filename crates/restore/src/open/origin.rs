@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use bytes::Bytes;
 use eyrie_archive::names::Encoding;
 use eyrie_archive::{Entry, StoredPath};
-use eyrie_object_storage::bucket::{Bucket, ByteRange, Reading};
+use eyrie_object_storage::bucket::{Bucket, ByteRange};
 use eyrie_object_storage::crypto::{ChunkKey, ChunkLayout};
 use eyrie_repository::archive::blocks;
 use eyrie_repository::archive::download::{self, Check};
@@ -82,7 +82,7 @@ impl ArchivedObjects {
     }
 
     async fn read_copied_block(&self, bucket: &Bucket, key: &str, block: &Range<u64>) -> Result<Bytes> {
-        let bytes = Bytes::from(read_all(bucket.read_stream(key, block.clone()).await?).await?);
+        let bytes = download::joined(bucket.read_stream(key, block.clone()).await?.bytes).await?;
         blocks::verify(&self.served.get(key)?, block, std::slice::from_ref(&bytes), &format!("{bucket}/{key}"))?;
         Ok(bytes)
     }
@@ -96,9 +96,9 @@ impl ArchivedObjects {
                 self.chunk_key(&archive, &entry, layout),
                 read_stored(&archive, &entry, layout.stored(block))
             )?;
-            key.decrypt(block, stored)?
+            key.decrypt(block, stored.into())?
         } else {
-            read_stored(&archive, &entry, block.clone()).await?.into()
+            read_stored(&archive, &entry, block.clone()).await?
         };
         blocks::verify(&entry, block, std::slice::from_ref(&bytes), path.as_str())?;
         Ok(bytes)
@@ -113,7 +113,7 @@ impl ArchivedObjects {
         }
 
         let header = read_stored(archive, entry, layout.header()).await?;
-        let key = Arc::new(layout.unlock(header.into(), &self.archive.identities).await?);
+        let key = Arc::new(layout.unlock(header, &self.archive.identities).await?);
         let mut kept = kept();
         kept.truncate(CHUNK_KEYS_KEPT - 1);
         kept.push_front((path.clone(), key.clone()));
@@ -180,16 +180,8 @@ fn verified(content: Content, name: String, entry: Entry) -> Content {
 }
 
 /// Reads a range of the stored bytes of an object, whether they are a file or a part of a pack.
-async fn read_stored(archive: &HeldFiles, entry: &Entry, range: Range<u64>) -> Result<Vec<u8>> {
-    read_all(archive.open_range(entry, range).await?).await
-}
-
-async fn read_all(reading: Reading) -> Result<Vec<u8>> {
-    let (mut parts, mut bytes) = (reading.bytes, Vec::with_capacity(reading.len as usize));
-    while let Some(part) = parts.try_next().await? {
-        bytes.extend_from_slice(&part);
-    }
-    Ok(bytes)
+async fn read_stored(archive: &HeldFiles, entry: &Entry, range: Range<u64>) -> Result<Bytes> {
+    Ok(download::joined(archive.open_range(entry, range).await?.bytes).await?)
 }
 
 fn explained(error: Error) -> Error {

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::ops::Deref;
+use std::path::PathBuf;
 
 use eyrie_text::{byte_size, plural};
 use serde::{Serialize, Serializer};
@@ -10,7 +11,6 @@ use super::next_steps::NextStep;
 use super::plan::RestorePlan;
 use super::shards::Shard;
 use super::summary::CollectionRows;
-use super::targets::RestoreMarkerGuard;
 use crate::render::write_list;
 
 /// The fields of a plan that its report has in JSON.
@@ -47,9 +47,9 @@ pub struct RestoreReport {
     pub collections: Vec<CollectionRows>,
     /// Duration in milliseconds.
     pub took_ms: u64,
-    /// Keeps the restore marker until this is dropped.
+    /// The restore marker, which stays until this is dropped.
     #[serde(skip)]
-    pub(super) marker: Option<RestoreMarkerGuard>,
+    pub(super) marker: Option<PathBuf>,
 }
 
 impl Deref for RestoreReport {
@@ -62,7 +62,8 @@ impl Deref for RestoreReport {
 
 impl Drop for RestoreReport {
     fn drop(&mut self) {
-        self.marker.iter().for_each(RestoreMarkerGuard::delete);
+        // No sync: an interruption during the sync would come after the deletion anyway.
+        let _ = self.marker.as_ref().map(std::fs::remove_file);
     }
 }
 

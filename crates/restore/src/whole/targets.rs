@@ -75,18 +75,6 @@ struct RestoreMarker {
     cluster: String,
 }
 
-/// The path of a restore marker.
-#[derive(Debug)]
-pub(super) struct RestoreMarkerGuard(PathBuf);
-
-impl RestoreMarkerGuard {
-    /// Deletes the marker after the result was reported. Does not sync: an interruption during the sync would come
-    /// after the deletion anyway.
-    pub(super) fn delete(&self) {
-        let _ = std::fs::remove_file(&self.0);
-    }
-}
-
 /// Markers have a few hundred bytes.
 const MARKER_LEN_MAX: u64 = 64 << 10;
 
@@ -169,8 +157,8 @@ impl MetadataTarget {
         Err(Error::new(ErrorKind::Request, cause).advise(next))
     }
 
-    /// Writes the marker; an existing one must be for the same plan.
-    pub(super) fn write_marker(&self, plan: &RestorePlan) -> Result<RestoreMarkerGuard> {
+    /// Writes the marker, and returns its path. An existing one must be for the same plan.
+    pub(super) fn write_marker(&self, plan: &RestorePlan) -> Result<PathBuf> {
         let path = self.marker_path();
         if !self.has_marker(plan)? {
             let folder = atomic::parent_of(&path);
@@ -178,7 +166,7 @@ impl MetadataTarget {
             let text = serde_json::to_vec(&self.marker(plan)).expect("a restore marker can always be serialized");
             atomic::write(&path, &text).map_err(|cause| Error::local("write", &path, cause))?;
         }
-        Ok(RestoreMarkerGuard(path))
+        Ok(path)
     }
 
     fn marker(&self, plan: &RestorePlan) -> RestoreMarker {

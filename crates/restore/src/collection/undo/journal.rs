@@ -191,7 +191,8 @@ impl Journal {
         for name in self.list_names(DONE).iter().filter(|name| !self.shared.contains_key(*name)) {
             to.store(name, encode(&self.read_newest(name)?.1.list_lines())).await?;
         }
-        to.remove(&self.name(self.period, RUNNING)).await;
+        // A running journal that stays does no harm once the archive has the finished one.
+        to.archive.undo_files().remove(&self.name(self.period, RUNNING)).await;
         Ok(())
     }
 

@@ -20,7 +20,7 @@ const START_OF_ENCRYPTED: &[u8] = b"age-encryption.org/";
 
 /// Writes journals to an archive.
 pub(super) struct SharedJournals {
-    archive: Archive,
+    pub(super) archive: Archive,
     recipients: Recipients,
     is_replica: bool,
 }
@@ -83,11 +83,6 @@ impl SharedJournals {
             return Err(Error::new(ErrorKind::Request, "a replica is read-only"));
         }
         self.archive.undo_files().write(name, content).await
-    }
-
-    /// A running journal that stays does no harm once the archive has the finished one.
-    pub(super) async fn remove(&self, name: &str) {
-        self.archive.undo_files().remove(name).await;
     }
 }
 

@@ -98,7 +98,7 @@ impl PreparedRestore {
         archive.row_cache.clear();
         let mut marker = None;
         if let Some(to) = request.metadata {
-            let guard = to.write_marker(&plan)?;
+            marker = Some(to.write_marker(&plan)?);
             if let Some(rows) = rows {
                 reporter.step("rebuilding the message queue");
                 rows.rebuild(&archive).await?;
@@ -109,7 +109,6 @@ impl PreparedRestore {
             reporter.step("writing the metadata");
             tokio::task::spawn_blocking(move || write_metadata(&to, unnamed, &Restored { keys, buckets })).await??;
             plan.warnings.extend(owners.finish());
-            marker = Some(guard);
         }
         if let Some(target) = objects.target.filter(|_| request.shard.is_none()) {
             plan.notes.important.extend(shards::remove_receipts(&target.bucket, &objects.receipts).await);

@@ -94,7 +94,7 @@ impl Comparison<'_> {
             return Ok(PagedSet::new());
         }
 
-        let check = &ContentCheck::begin(self.target, listing).await;
+        let check = &ContentCheck::begin(self.target, listing, true).await;
         let references = self.instances.iter().filter_map(|instance| instance.references.as_ref());
         let suspects = references.flat_map(References::iter).filter_map(|object| self.suspect(&object, listing, check));
         // all are known before the first request, which would otherwise wait for the search
@@ -198,7 +198,7 @@ async fn check_keys(
         if catalog.collections.is_empty() && !usable.objects.is_empty() {
             return Ok(StoreCheck::Incomplete("etcd has no collections, so Milvus would delete the objects".into()));
         }
-        let mut references = milvus::references_of(&layout.roots, &target.from, keys.iter());
+        let mut references = References::of(layout.roots.clone(), target.from.clone(), keys.iter());
         documents::read(&mut references, &DocumentSource::Bucket(target)).await?;
         let is_in_doubt = |object: &ObjectRef, len| object.size.is_some_and(|size| size != len);
         let cut = find_cut(target, &usable, references.iter(), is_in_doubt).await?;

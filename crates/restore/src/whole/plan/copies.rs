@@ -151,8 +151,8 @@ impl Comparison<'_> {
             reporter.step("comparing the existing objects");
         }
         let is_complete = self.archived.catalog.lack(self.archived.line, self.archived.point.revision).is_none();
-        let check = ContentCheck::begin(self.target, &listing).await;
-        let check = if self.request.invocation.only_repairs_objects { check.with_records_only() } else { check };
+        let trusts_index = !self.request.invocation.only_repairs_objects;
+        let check = ContentCheck::begin(self.target, &listing, trusts_index).await;
         let candidates =
             wanted.into_iter().map(|(path, wanted)| self.examine(path, wanted, &listing, &verified, &check));
         let mut candidates = futures::stream::iter(candidates).buffered(self.target.bucket.parallel());

@@ -9,7 +9,7 @@ use eyrie_milvus::layout::UnsupportedLayout;
 use eyrie_milvus::rebuild::is_packed_index;
 use eyrie_milvus::transform::{Options, Outcome, Queue};
 use eyrie_milvus::{
-    Catalog, Description, Generation, Layout, ObjectName, ObjectRef, ObjectRoot, QueueKind, References, Release, Roots,
+    Catalog, Description, Generation, Layout, ObjectName, ObjectRef, ObjectRoot, QueueKind, References, Release,
     Transform, TransformReport, clean_root,
 };
 use eyrie_paged::PagedMap;
@@ -114,19 +114,10 @@ pub(super) fn read(
         }
         let catalog = Catalog::read(&layout.roots, keys.pairs());
         let at = objects_at.filter(|_| has_objects);
-        let references = at.map(|at| references_of(&layout.roots, at, keys.pairs()));
+        let references = at.map(|at| References::of(layout.roots.clone(), at.clone(), keys.pairs()));
         all.push(MilvusInstance { layout, catalog, references, snapshots: MilvusSnapshots::default(), has_objects });
     }
     all
-}
-
-/// The objects that keys reference.
-pub(super) fn references_of(roots: &Roots, at: &ObjectRoot, pairs: impl Iterator<Item = (Bytes, Bytes)>) -> References {
-    let mut references = References::new(roots.clone(), at.clone());
-    for (key, value) in pairs {
-        references.put(&key, &value);
-    }
-    references
 }
 
 /// Whether Milvus 3.0 or a later release will start on these keys.
@@ -260,7 +251,7 @@ impl Planner<'_> {
             };
             let mut report = transform_keys(&keys, one, options, &mut edits)?;
             if let (Some(rows), Some(_)) = (&planned.rows, replay) {
-                report.lost.retain(|window| !rows.has(window.collection_id));
+                report.lost.retain(|window| rows.archived.unread.contains(&window.collection_id));
             }
             reports.push(report);
             let of_replay = replay.into_iter().flat_map(|replay| replay.edits(roots, &new_roots));

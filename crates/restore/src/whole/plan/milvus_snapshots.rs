@@ -33,8 +33,7 @@ pub(super) struct MilvusSnapshots {
 }
 
 /// Files restored with new paths, by their names in the archive.
-#[derive(Debug, Clone, Default)]
-pub(in crate::whole) struct MovedFiles(BTreeMap<SourcePath, MovedFile>);
+pub(in crate::whole) type MovedFiles = BTreeMap<SourcePath, MovedFile>;
 
 /// A file that contains paths.
 #[derive(Debug, Clone)]
@@ -159,29 +158,12 @@ impl MilvusSnapshots {
     }
 }
 
-impl MovedFiles {
-    /// Combines the files of all instances, and updates the index to their restored content.
-    pub(super) fn of<'s>(all: impl Iterator<Item = &'s MilvusSnapshots>, index: &mut Index) -> Self {
-        let files: Vec<&MovedFile> = all.flat_map(|snapshots| &snapshots.moved).collect();
-        let lines: Vec<Line> = files.iter().map(|file| Line::Mirrored(file.restored.clone())).collect();
-        index.take(lines);
-        Self(files.into_iter().map(|file| (file.archived.source.clone(), file.clone())).collect())
-    }
-
-    /// Their names in the archive.
-    pub(super) fn names(&self) -> impl Iterator<Item = &SourcePath> {
-        self.0.keys()
-    }
-
-    /// The archived entry of an object.
-    pub(super) fn archived(&self, entry: Entry) -> Entry {
-        self.0.get(&entry.source).map_or(entry, |file| file.archived.clone())
-    }
-
-    /// The file that is restored with new paths under this name of the source, if any.
-    pub(in crate::whole) fn get(&self, source: &SourcePath) -> Option<&MovedFile> {
-        self.0.get(source)
-    }
+/// Combines the files of all instances, and updates the index to their restored content.
+pub(super) fn list_moved_files<'s>(all: impl Iterator<Item = &'s MilvusSnapshots>, index: &mut Index) -> MovedFiles {
+    let files: Vec<&MovedFile> = all.flat_map(|snapshots| &snapshots.moved).collect();
+    let lines: Vec<Line> = files.iter().map(|file| Line::Mirrored(file.restored.clone())).collect();
+    index.take(lines);
+    files.into_iter().map(|file| (file.archived.source.clone(), file.clone())).collect()
 }
 
 /// The objects that the file of one segment names, by their names in the archive.

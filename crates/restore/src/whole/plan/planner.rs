@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use eyrie_archive::restore::RestoreSteps;
 use eyrie_archive::{Catalog, Index, Revision, Timeline, UnixMillis};
-use eyrie_milvus::{Layout, Roots, TransformReport};
+use eyrie_milvus::{Layout, References, Roots, TransformReport};
 use eyrie_repository::archive::running_backup::is_backup_running;
 use eyrie_repository::archive::setup::Setup;
 use eyrie_repository::findings::{ChangeOutcome, ChangeWarning, Loss, RowWarning, Warning};
@@ -18,7 +18,7 @@ use super::fallback::Attempt;
 use super::instances::{InstanceSplit, LeftOut};
 use super::metadata::{self, Metadata};
 use super::milvus::{self, MilvusInstance};
-use super::milvus_snapshots::{MilvusSnapshots, MovedFiles};
+use super::milvus_snapshots::{MilvusSnapshots, list_moved_files};
 use super::object_choice::ChosenObjects;
 use super::objects::ObjectTarget;
 use super::rpo::{self, Rpo};
@@ -259,7 +259,7 @@ impl<'p> Planner<'p> {
         self.refuse_prefix(&found)?;
         self.refuse_unadapted_root(&found, &target)?;
 
-        let moved = MovedFiles::of(found.iter().map(|one| &one.snapshots), &mut archived.index);
+        let moved = list_moved_files(found.iter().map(|one| &one.snapshots), &mut archived.index);
         let target = target.expecting(archived.used().map(|entry| entry.source));
         let comparison = Comparison { archived: &archived, instances: &found, target: &target, request: self.request };
         let objects = self.choose_objects(&comparison).await?;
@@ -385,7 +385,7 @@ impl<'p> Planner<'p> {
             self.note_new_root(target);
             for one in &mut found {
                 if one.references.take().is_some() {
-                    one.references = Some(milvus::references_of(&one.layout.roots, &target.from, keys.pairs()));
+                    one.references = Some(References::of(one.layout.roots.clone(), target.from.clone(), keys.pairs()));
                 }
             }
         }

@@ -58,7 +58,8 @@ impl PreparedRestore {
     /// The archive's entries of the objects that must exist afterwards, sorted by name.
     pub fn wanted(&self) -> impl Iterator<Item = Entry> + use<> {
         let moved = self.objects.moved.clone();
-        self.objects.planned.clone().into_iter().map(move |(_, object)| moved.archived(object.entry))
+        let planned = self.objects.planned.clone().into_iter();
+        planned.map(move |(source, object)| moved.get(&source).map_or(object.entry, |file| file.archived.clone()))
     }
 
     /// The names in the target bucket whose present content is replaced.
@@ -117,7 +118,7 @@ impl PreparedRestore {
     pub(crate) fn take_unchanged(&mut self) -> impl Iterator<Item = (Entry, String)> + use<> {
         let ChosenObjects { planned, moved, target, .. } = &mut self.objects;
         let mut unchanged = std::mem::take(planned);
-        *planned = moved.names().filter_map(|name| Some((name.clone(), unchanged.remove(name)?))).collect();
+        *planned = moved.keys().filter_map(|name| Some((name.clone(), unchanged.remove(name)?))).collect();
 
         let target = target.clone();
         unchanged.into_iter().filter_map(move |(source, object)| Some((object.entry, target.as_ref()?.name(&source))))
@@ -125,7 +126,10 @@ impl PreparedRestore {
 
     /// Lets the objects of a rebuilt Woodpecker go to this bucket instead of the target, under the same names.
     pub(crate) fn redirect_logs(&mut self, bucket: &Bucket) -> Result<()> {
-        self.rows.as_mut().map_or(Ok(()), |rows| rows.redirect_logs(bucket))
+        if let Some(rows) = &mut self.rows {
+            rows.queue = rows.queue.with_logs_in(bucket)?;
+        }
+        Ok(())
     }
 
     /// Removes all object copies from the plan.

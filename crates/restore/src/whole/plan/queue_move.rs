@@ -21,7 +21,7 @@ impl Planner<'_> {
         context: &mut StepContext,
     ) -> Result<Option<Queue>> {
         if let Some(rows) = rows {
-            return Ok(rows.queue_to_move());
+            return Ok(rows.moves_aside.then(|| rows.queue.clone()));
         }
         let Some(changes) = self.request.changes.as_ref().filter(|changes| changes.replay_keys.is_none()) else {
             return Ok(None);

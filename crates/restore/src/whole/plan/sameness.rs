@@ -32,19 +32,15 @@ pub(super) enum Sameness {
 pub(super) struct ContentCheck<'a> {
     target: &'a ObjectTarget,
     restored: RestoredProofs,
+    /// Otherwise every object is read that no restore has written or read. Damage inside a store changes no entity tag.
     trusts_index: bool,
 }
 
 impl<'a> ContentCheck<'a> {
     /// Reads the records that restores have left in the target.
-    pub(super) async fn begin(target: &'a ObjectTarget, listing: &Listing) -> Self {
+    pub(super) async fn begin(target: &'a ObjectTarget, listing: &Listing, trusts_index: bool) -> Self {
         let restored = RestoredProofs::read(&target.bucket, listing.records.clone()).await;
-        Self { target, restored, trusts_index: true }
-    }
-
-    /// Reads every object that no restore has written or read. Damage inside a store changes no entity tag.
-    pub(super) fn with_records_only(self) -> Self {
-        Self { trusts_index: false, ..self }
+        Self { target, restored, trusts_index }
     }
 
     /// Whether the listing shows a write that is known to have had the archived content.

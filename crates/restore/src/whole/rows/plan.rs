@@ -49,10 +49,10 @@ pub(in crate::whole) struct PreparedRows {
     pub(in crate::whole) archived: ArchivedRows,
     pub(in crate::whole) config: QueueConfig,
     pub(in crate::whole) keys: ReplayKeys,
-    pub(super) queue: Queue,
+    pub(in crate::whole) queue: Queue,
     pub(super) channels: Vec<Channel>,
     /// Whether the queue has other messages, which are moved aside first.
-    pub(super) moves_aside: bool,
+    pub(in crate::whole) moves_aside: bool,
     /// See [`RowsPlan::woodpecker_prefix`].
     woodpecker_prefix: Option<String>,
 }
@@ -409,11 +409,6 @@ impl PreparedRows {
             Err(error) if error.kind == eyrie_message_queue::ErrorKind::Unavailable => Ok(()),
             checked => checked.map(drop).map_err(Error::refusal),
         }
-    }
-
-    /// Whether a collection gets its messages.
-    pub(in crate::whole) fn has(&self, collection: CollectionId) -> bool {
-        !self.archived.unread.contains(&collection)
     }
 }
 

@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use eyrie_message_queue::{Channel, Message, Numbering, Queue, QueueWriter, Rebuilt};
+use eyrie_message_queue::{Channel, Message, Numbering, QueueWriter, Rebuilt};
 use eyrie_milvus::QueueKind;
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::{Body, LogMessage, Replay, Request, confirm_from, describe_tick};
-use eyrie_object_storage::bucket::Bucket;
 use eyrie_repository::{HeldFiles, Result};
 
 use super::{PreparedRows, Requests, decode_all};
@@ -25,17 +24,6 @@ struct NewChannel {
 }
 
 impl PreparedRows {
-    /// The queue, if its present content must be moved aside first.
-    pub(in crate::whole) fn queue_to_move(&self) -> Option<Queue> {
-        self.moves_aside.then(|| self.queue.clone())
-    }
-
-    /// Lets the objects of a Woodpecker go to this bucket instead of Milvus's.
-    pub(in crate::whole) fn redirect_logs(&mut self, bucket: &Bucket) -> Result<()> {
-        self.queue = self.queue.with_logs_in(bucket)?;
-        Ok(())
-    }
-
     /// Rebuilds the queue, and reads it back. After an interruption, it continues.
     pub(in crate::whole) async fn rebuild(&self, archive: &HeldFiles) -> Result<()> {
         self.write_to(self.queue.writer(&self.channels).await?, archive).await.map(drop)
