@@ -5,7 +5,6 @@
 //! identify the file had the values that they have now.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 use bytes::Bytes;
 use eyrie_archive::{Entry, PointInTime, Revision, TimelineId};
@@ -27,12 +26,17 @@ use crate::live::{ArchivedFiles, Checked, DamagedCollection, DamagedFile, Fault}
 pub(super) type FoundCopies = BTreeMap<String, Result<Entry, NoCopy>>;
 
 /// Why a file has no copy.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum NoCopy {
+    #[error("no archive is configured, or no archive exists at the configured address")]
     NoArchive,
+    #[error("it was never archived")]
     NotArchived,
+    #[error("the archive's copy is incomplete, or has the wrong size")]
     OtherSize,
+    #[error("the archive's copy is damaged")]
     Damaged,
+    #[error("the archive has a file with this name, but no revision confirms that the content is the same")]
     Unproven,
 }
 
@@ -168,20 +172,6 @@ impl HealRequest {
         file.object.segment.is_some_and(|path| self.give_up_segments.contains(&path.segment.0))
             || self.rebuild_indexes && is_derived(&file.path)
             || self.forget_statistics && file.class == ObjectClass::StatsLog
-    }
-}
-
-impl fmt::Display for NoCopy {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::NoArchive => "no archive is configured, or no archive exists at the configured address",
-            Self::NotArchived => "it was never archived",
-            Self::OtherSize => "the archive's copy is incomplete, or has the wrong size",
-            Self::Damaged => "the archive's copy is damaged",
-            Self::Unproven => {
-                "the archive has a file with this name, but no revision confirms that the content is the same"
-            }
-        })
     }
 }
 

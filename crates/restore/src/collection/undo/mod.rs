@@ -65,7 +65,7 @@ pub struct UndoRequest {
 }
 
 /// What an undo will do. Formats as text for a terminal.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub struct UndoPlan {
     /// `DATABASE.NAME`.
     pub collection: String,

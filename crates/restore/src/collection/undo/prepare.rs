@@ -411,45 +411,36 @@ impl Session {
     }
 
     fn describe(&self, segments: u64, segments_read: u64) -> UndoPlan {
-        let mut effects = BTreeMap::new();
-        let mut rows = BTreeMap::new();
-        let mut done = BTreeMap::new();
-        let mut to_write = 0;
-        let mut writes_rows = false;
-        for (index, history) in self.ledger.histories.iter().enumerate() {
-            let Some((effect, fate)) = history.judge(&self.ledger.rules) else { continue };
-            *effects.entry(effect).or_insert(0) += 1;
-            *rows.entry(fate).or_insert(0) += 1;
-
-            let steps = self.ledger.list_steps(index);
-            to_write += u64::from(!steps.is_empty());
-            if steps.is_empty() && matches!(fate, Fate::Restore | Fate::Remove) {
-                *done.entry(fate).or_insert(0) += 1;
-            }
-            writes_rows |= steps.iter().any(|step| step.row.is_some());
-        }
-
-        let count = |effect| effects.get(&effect).copied().unwrap_or(0);
         let mut plan = UndoPlan {
             collection: self.collection.name.to_string(),
             milvus: self.milvus.place().to_owned(),
             from_ms: self.request.from_ms,
             to_ms: self.request.to_ms,
-            deleted: count(Effect::Deleted),
-            overwritten: count(Effect::Overwritten),
-            inserted: count(Effect::Inserted),
-            unchanged: self.ledger.keys.len() as u64 - rows.values().sum::<u64>(),
-            rows,
-            done,
             is_reversal: self.request.is_reversal,
-            to_write,
             is_resumed: self.journal.is_resumed(),
-            has_new_keys: writes_rows && self.keys == KeySource::Milvus,
             segments,
             segments_read,
-            warnings: Vec::new(),
-            notes: Vec::new(),
+            ..UndoPlan::default()
         };
+
+        for (index, history) in self.ledger.histories.iter().enumerate() {
+            let Some((effect, fate)) = history.judge(&self.ledger.rules) else { continue };
+            match effect {
+                Effect::Deleted => plan.deleted += 1,
+                Effect::Overwritten => plan.overwritten += 1,
+                Effect::Inserted => plan.inserted += 1,
+            }
+            *plan.rows.entry(fate).or_insert(0) += 1;
+
+            let steps = self.ledger.list_steps(index);
+            plan.to_write += u64::from(!steps.is_empty());
+            if steps.is_empty() && matches!(fate, Fate::Restore | Fate::Remove) {
+                *plan.done.entry(fate).or_insert(0) += 1;
+            }
+            plan.has_new_keys |= self.keys == KeySource::Milvus && steps.iter().any(|step| step.row.is_some());
+        }
+        plan.unchanged = self.ledger.keys.len() as u64 - plan.rows.values().sum::<u64>();
+
         text::explain(&mut plan, self);
         plan
     }

@@ -71,12 +71,14 @@ struct Summary {
 }
 
 /// Why the records of a snapshot file can't be sorted.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum LoadFault {
     /// The file is damaged.
-    Snapshot(eyrie_disk::Error),
+    #[error(transparent)]
+    Snapshot(#[from] eyrie_disk::Error),
     /// A temporary file failed.
-    Temporary(io::Error),
+    #[error("a temporary file failed: {0}")]
+    Temporary(#[source] io::Error),
 }
 
 impl History {
@@ -317,21 +319,6 @@ impl LiveKeys {
 
     pub(crate) fn digest(&self) -> &Digest {
         &self.summary.digest
-    }
-}
-
-impl From<eyrie_disk::Error> for LoadFault {
-    fn from(fault: eyrie_disk::Error) -> Self {
-        Self::Snapshot(fault)
-    }
-}
-
-impl std::fmt::Display for LoadFault {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Snapshot(fault) => fault.fmt(f),
-            Self::Temporary(cause) => write!(f, "a temporary file failed: {cause}"),
-        }
     }
 }
 

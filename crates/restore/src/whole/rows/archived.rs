@@ -42,7 +42,7 @@ pub(crate) struct RowSource<'a> {
 }
 
 /// The messages that bring the keys and binlogs of a revision to the point in time.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct ArchivedRows {
     pub(crate) positions: LogPositions,
     /// Selects and counts the messages.

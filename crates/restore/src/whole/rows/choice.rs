@@ -6,7 +6,7 @@
 use super::OldQueueUse;
 
 /// What the decision depends on.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(in crate::whole) struct QueueFacts {
     /// What the user has asked for.
@@ -24,9 +24,10 @@ pub(in crate::whole) struct QueueFacts {
 }
 
 /// What a queue has, compared with the keys of a point in time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(in crate::whole) enum QueueContent {
     /// Nothing, or it cannot be read.
+    #[default]
     Nothing,
     /// The messages at all checkpoints.
     Intact,
@@ -35,9 +36,10 @@ pub(in crate::whole) enum QueueContent {
 }
 
 /// The Milvus that later timelines show.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(in crate::whole) enum RunSince {
     /// None with collections.
+    #[default]
     Nothing,
     /// One with other collections: it began again on an empty store.
     OtherCollections,

@@ -4,7 +4,7 @@
 //! [ the log before a gap ]  gap  [ the row log ][ the rest of the old queue ]
 //! ```
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use eyrie_archive::UnixMillis;
@@ -18,7 +18,6 @@ use eyrie_repository::archive::rows::millis_of;
 use eyrie_repository::findings::RowWarning;
 
 use super::archived::warn_of_skipped;
-use super::requests::LeftOut;
 use super::{ArchivedRows, RowSource};
 use crate::limits::RESCUE_UNNOTICED_MS;
 use crate::whole::rows::rescue::RescuedRows;
@@ -106,33 +105,8 @@ impl Seam {
 impl ArchivedRows {
     /// No messages yet, for these keys of a Milvus with this kind of queue.
     pub(super) fn new(positions: LogPositions, replay: Replay, kind: QueueKind) -> Self {
-        Self {
-            is_streaming: positions.is_streaming(),
-            positions,
-            replay,
-            files: Vec::new(),
-            earlier_files: Vec::new(),
-            prefetched: None,
-            rescued: None,
-            marks: None,
-            seam: None,
-            skipped: Vec::new(),
-            kind,
-            read_kinds: [kind].into(),
-            is_local_woodpecker: false,
-            revision_ms: UnixMillis::default(),
-            keys_until_ms: UnixMillis::default(),
-            cut: HybridTs::default(),
-            until_ms: UnixMillis::default(),
-            unread: BTreeSet::new(),
-            consistent_revision: None,
-            is_damaged: false,
-            is_overtaken: false,
-            largest_message_bytes: 0,
-            later_changes: Vec::new(),
-            left_out: LeftOut::default(),
-            warnings: Vec::new(),
-        }
+        let is_streaming = positions.is_streaming();
+        Self { is_streaming, positions, replay, kind, read_kinds: [kind].into(), ..Self::default() }
     }
 
     /// Selects the messages of an old queue that begin at the checkpoints in these keys.

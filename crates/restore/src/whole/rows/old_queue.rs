@@ -73,14 +73,7 @@ impl OldQueue {
 impl QueueSurvey {
     /// The decision where no queue can be examined: what the user has asked for.
     pub(in crate::whole) fn unexamined(wish: OldQueueUse) -> Self {
-        let facts = QueueFacts {
-            wish,
-            content: QueueContent::Nothing,
-            is_replaceable: false,
-            is_newest: false,
-            is_store_lost: false,
-            since: RunSince::Nothing,
-        };
+        let facts = QueueFacts { wish, ..QueueFacts::default() };
         Self { choice: facts.decide(), ..Self::default() }
     }
 
