@@ -104,6 +104,11 @@ impl<'k> Instance<'k> {
         Self { stored, keys, timeline, layout, unflushed_ms, checkpoints, sizes, half_restored }
     }
 
+    /// Whether it has a live collection with this ID.
+    pub(super) fn has(&self, id: CollectionId) -> bool {
+        self.stored.collections().any(|(known, _)| known == id)
+    }
+
     /// Says so if keys are of an unknown kind.
     pub(super) fn warning(&self) -> Option<Warning> {
         self.layout.check().err().map(|why| Warning::UnknownMetadata { problem: why.to_string(), objects: None })

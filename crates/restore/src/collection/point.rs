@@ -293,7 +293,7 @@ impl<'a> Reader<'a> {
         let is_own = |change: &ChangeWarning| change.change.collection == Some(drop.id);
         let (timeline, keys) = self.read_keys(PointInTime::Revision(drop.before), Some(drop.timeline), is_own).await?;
         let instance = metadata::Instance::find(&keys, timeline, Some(&drop.root), &self.wanted)?;
-        let instance = instance.filter(|instance| instance.stored.collections().any(|(id, _)| id == drop.id));
+        let instance = instance.filter(|instance| instance.has(drop.id));
         let instance = instance.ok_or_else(|| self.not_found(&keys, Vec::new()))?;
         if !self.warnings.iter().any(|warning| matches!(warning, Warning::UnknownMetadata { .. })) {
             self.warnings.extend(instance.warning());

@@ -62,6 +62,13 @@ pub(super) fn check_name(name: &str, flag: &str) -> Result<String> {
         .advise(format!("use at most {NAME_LEN_MAX} letters, digits and underscores; do not start with a digit")))
 }
 
+/// The first names, and the number of the others.
+pub(super) fn abbreviate_names(names: &[String]) -> String {
+    let (shown, others) = names.split_at(names.len().min(NAMES_SHOWN_MAX));
+    let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+    format!("{}{more}", printable(shown.join(", ")))
+}
+
 /// An error of the logical restore, before anything was changed.
 pub(super) fn refusal(error: logical::Error) -> Error {
     Error::new(ErrorKind::Request, &error.what).advise(error.next_step().to_owned()).caused_by(error)
@@ -121,9 +128,7 @@ impl fmt::Display for PlannedCollection {
             ("grants", &self.grants),
         ];
         for (title, names) in lists.into_iter().filter(|(_, names)| !names.is_empty()) {
-            let (shown, others) = names.split_at(names.len().min(NAMES_SHOWN_MAX));
-            let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
-            writeln!(f, "  {title}: {}{more}", printable(shown.join(", ")))?;
+            writeln!(f, "  {title}: {}", abbreviate_names(names))?;
         }
         Ok(())
     }

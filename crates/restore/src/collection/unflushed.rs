@@ -17,7 +17,7 @@ use eyrie_repository::archive::rows::millis_of;
 use eyrie_repository::findings::{ChangeOutcome, ChangeWarning, CollectionWarning, Remedy, RowWarning, Warning};
 use eyrie_repository::limits::MILVUS_CLOCK_LEAD_MAX_MS;
 use eyrie_repository::{Error, ErrorKind, HeldFiles, Point, Result};
-use eyrie_text::{command, printable};
+use eyrie_text::command;
 
 use super::ReplayedWrites;
 use super::copy::Binlog;
@@ -25,7 +25,7 @@ use super::drops::FoundDrop;
 use super::metadata::{CollectionAtPoint, Instance};
 use super::point::Reader;
 use super::temporary_log::{TemporaryFile, TemporaryLog};
-use crate::limits::NAMES_SHOWN_MAX;
+use super::text::abbreviate_names;
 use crate::whole::{ArchivedRows, RowSource, decode_all, list_left_out};
 
 /// The end of the writes that are wanted.
@@ -66,7 +66,6 @@ struct Cut {
 struct Selected {
     rows: Option<ArchivedRows>,
     gap: Option<RowGap>,
-    is_damaged: bool,
 }
 
 /// One reading of the row log.
@@ -103,7 +102,8 @@ impl Reader<'_> {
         let mut catalog = if self.partial { self.catalog.clone().skipping_row_gaps() } else { self.catalog.clone() };
         let files = self.archive.hold((instance.timeline, instance.keys.revision)).await;
         let (rows, conversion) = loop {
-            let Selected { rows, gap, is_damaged } = self.select(&catalog, instance, cut, &wanted).await?;
+            let Selected { rows, gap } = self.select(&catalog, instance, cut, &wanted).await?;
+            let is_damaged = rows.as_ref().map_or(matches!(gap, Some(RowGap::Damaged { .. })), |rows| rows.is_damaged);
             if is_damaged && !self.partial {
                 return Err(refuse_damage(&format!("see `{list}`", list = command!("list"))));
             }
@@ -267,24 +267,21 @@ impl Reader<'_> {
             clock_ms: clock_of(keys, roots),
         };
         let Some(mut rows) = source.find(roots, pairs.iter().copied()).await? else {
-            let gap = source.gap();
-            let is_damaged = matches!(gap, Some(RowGap::Damaged { .. }));
-            return Ok(Selected { rows: None, gap, is_damaged });
+            return Ok(Selected { rows: None, gap: source.gap() });
         };
-        let is_damaged = rows.is_damaged;
 
         if cut.end != cut.required {
             let longer = RowSource { point: point_at(cut.end)?, ..source };
             if let Some(mut more) = longer.find(roots, pairs.iter().copied()).await?
                 && more.cut > rows.cut
             {
-                (more.until_ms, more.warnings) = (rows.until_ms, rows.warnings);
+                (more.until_ms, more.warnings, more.is_damaged) = (rows.until_ms, rows.warnings, rows.is_damaged);
                 rows = more;
             }
         }
         // only a replay repeats deletes
         rows.earlier_files.clear();
-        Ok(Selected { rows: Some(rows), gap: None, is_damaged })
+        Ok(Selected { rows: Some(rows), gap: None })
     }
 
     /// Gives each collection its segments, and warns of what it lacks.
@@ -465,7 +462,5 @@ fn id_of(collection: &CollectionAtPoint) -> CollectionId {
 fn names_of<'c>(collections: impl Iterator<Item = &'c CollectionAtPoint>) -> String {
     let mut names: Vec<String> = collections.map(|collection| collection.archived.name().to_string()).collect();
     names.sort();
-    let others = names.split_off(names.len().min(NAMES_SHOWN_MAX));
-    let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
-    format!("{}{more}", printable(names.join(", ")))
+    abbreviate_names(&names)
 }

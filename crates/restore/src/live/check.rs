@@ -57,7 +57,7 @@ pub(super) async fn examine_source(
     let mut report = BucketReport::begin(milvus, keys.revision, &instances, &present, archived);
 
     let mut finder = DamageFinder::new(milvus, archived);
-    let mut suspects = find_suspects(&mut finder, &instances, &present).await?;
+    let mut suspects = finder.list_paths(&instances, &present).await?;
     for _ in 0..DAMAGE_CONFIRMATIONS {
         if suspects.is_empty() {
             break;
@@ -69,7 +69,7 @@ pub(super) async fn examine_source(
         instances.clear();
         instances = reader.read(keys.iter()).await?;
         // files that only the newer keys name were written after the listing
-        suspects = &suspects & &find_suspects(&mut finder, &instances, &present).await?;
+        suspects = &suspects & &finder.list_paths(&instances, &present).await?;
     }
 
     add_damage(&mut report, &instances, &present, &suspects, &mut finder).await?;
@@ -90,23 +90,11 @@ pub async fn check_keys(keys: &KeySpace, milvus: &MilvusBucket) -> Result<Bucket
     let mut report = BucketReport::begin(milvus, keys.revision, &instances, &present, None);
 
     let mut finder = DamageFinder::new(milvus, None);
-    let suspects = find_suspects(&mut finder, &instances, &present).await?;
+    let suspects = finder.list_paths(&instances, &present).await?;
     look_again(milvus, &suspects, &mut present).await?;
     add_damage(&mut report, &instances, &present, &suspects, &mut finder).await?;
     add_placement(&mut report, &view, None).await?;
     Ok(report)
-}
-
-async fn find_suspects(
-    finder: &mut DamageFinder<'_>,
-    instances: &[Instance],
-    present: &Sizes,
-) -> Result<BTreeSet<String>> {
-    let mut suspects = BTreeSet::new();
-    for instance in instances {
-        suspects.extend(finder.find(instance, present).await?.into_iter().map(|file| file.path));
-    }
-    Ok(suspects)
 }
 
 async fn add_damage(

@@ -1,6 +1,6 @@
 //! Decides which files are damaged: those that are missing, cut off, or no longer as they were archived.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use eyrie_milvus::damage::{DamagedFile, Fault, Sizes};
 use eyrie_milvus::file_ends::FileEnd;
@@ -24,6 +24,15 @@ pub(super) struct DamageFinder<'a> {
 impl<'a> DamageFinder<'a> {
     pub(super) fn new(milvus: &'a MilvusBucket, archived: Option<&'a ArchivedFiles>) -> Self {
         Self { milvus, archived, ends: BTreeMap::new() }
+    }
+
+    /// The paths of the files that seem to be damaged.
+    pub(super) async fn list_paths(&mut self, instances: &[Instance], present: &Sizes) -> Result<BTreeSet<String>> {
+        let mut suspects = BTreeSet::new();
+        for instance in instances {
+            suspects.extend(self.find(instance, present).await?.into_iter().map(|file| file.path));
+        }
+        Ok(suspects)
     }
 
     /// The damaged files of an instance.

@@ -12,11 +12,7 @@ use super::super::metadata::Instance;
 use super::super::point::{Reader, Wanted};
 
 /// The present schema of a collection, from which the IDs of all its fields follow.
-pub(super) async fn complete_schema(
-    reader: &mut Reader<'_>,
-    root: Option<&str>,
-    collection: &LiveCollection,
-) -> Result<CollectionSchema> {
+pub(super) async fn complete_schema(reader: &mut Reader<'_>, collection: &LiveCollection) -> Result<CollectionSchema> {
     let mut schema = collection.schema.clone();
     let max_field_id = collection.properties.get(MAX_FIELD_ID).and_then(|id| id.parse().ok()).unwrap_or(0);
     if !schema.is_dynamic_id_ambiguous(max_field_id) {
@@ -24,8 +20,7 @@ pub(super) async fn complete_schema(
     }
 
     let (timeline, keys) = reader.keys(PointInTime::Latest, None).await?;
-    let instance = Instance::find(&keys, timeline, root, &reader.wanted)?;
-    let instance = instance.filter(|instance| instance.stored.collections().any(|(known, _)| known == collection.id));
+    let instance = Instance::find(&keys, timeline, reader.root, &reader.wanted)?.filter(|one| one.has(collection.id));
     let stored = instance.map(|instance| instance.describe(collection.id, &Wanted::default())).transpose()?;
     let id = stored.and_then(|stored| find_id(&stored.archived.backup, max_field_id)).ok_or_else(|| {
         let cause = format!("the archive does not have the current fields of {} yet", collection.name);

@@ -210,7 +210,7 @@ impl<'a> Start<'a> {
         let CollectionName { database, name } = self.collection.name.clone();
         let wanted = Wanted { database: Some(database), collection: Some(name), partition: None };
         let mut reader = Reader::open(self.config.milvus_root(), self.archive, wanted, false).await?;
-        self.schema = complete_schema(&mut reader, self.config.milvus_root(), &self.collection).await?;
+        self.schema = complete_schema(&mut reader, &self.collection).await?;
         let (timeline, keys) = read_keys_before(&mut reader, request.from_ms).await?;
 
         let (archive, reporter) = (self.archive, self.reporter);
@@ -224,12 +224,9 @@ impl<'a> Start<'a> {
         reader: &mut Reader<'_>,
         (timeline, keys): (TimelineId, &KeySpace),
     ) -> Result<PreparedUndo> {
-        let config = self.config;
-        let archive = self.archive;
-        let reporter = self.reporter;
+        let Self { config, archive, reporter, .. } = self;
         let id = self.collection.id;
-        let instance = Instance::find(keys, timeline, config.milvus_root(), &reader.wanted)?;
-        let instance = instance.filter(|instance| instance.stored.collections().any(|(known, _)| known == id));
+        let instance = Instance::find(keys, timeline, reader.root, &reader.wanted)?.filter(|one| one.has(id));
         let instance = instance.ok_or_else(|| self.refuse_newer_collection(keys))?;
         let roots = instance.layout.roots.clone();
         let mut shards = LogPositions::read(&roots, keys.iter()).shards;

@@ -190,11 +190,10 @@ async fn move_files(
     target: &ObjectTarget,
 ) -> Result<Result<Vec<MovedFile>, String>> {
     let Some((description, segments)) = files.split_first() else { return Ok(Ok(Vec::new())) };
-    let of_segment = match source.read(&description.path).await? {
-        Some(bytes) => SnapshotPart::segment_of(&bytes).map_err(|error| error.to_string()),
-        None => Err("the file is missing".into()),
+    let Some(json) = source.read(&description.path).await? else {
+        return Ok(Err(format!("{}: the file is missing", description.path)));
     };
-    let of_segment = match of_segment {
+    let of_segment = match SnapshotPart::segment_of(&json) {
         Ok(part) => part,
         Err(why) => return Ok(Err(format!("{}: {why}", description.path))),
     };
