@@ -354,13 +354,8 @@ fn find_read_failure(warning: &Warning) -> Option<(&QueueConfig, &Error)> {
 }
 
 /// Warns once of each queue.
-fn warn_of_unreadable(queue: QueueConfig, mut error: Error, warnings: &mut Vec<Warning>) {
+fn warn_of_unreadable(queue: QueueConfig, error: Error, warnings: &mut Vec<Warning>) {
     let is_absent = matches!(&queue, QueueConfig::RocksMq { path } if path.try_exists().is_ok_and(|exists| !exists));
-    if is_absent {
-        let cause = "the queue does not exist, which is normal only on a new machine. Otherwise, check the path and \
-                     mount the queue's volume first";
-        error = Error::new(error.kind, cause).advise(error.remedy()).caused_by(error);
-    }
 
     let is_known = |warning: &Warning| matches!(warning, Warning::Queue(QueueWarning::Unreadable { queue: known, .. }) if *known == queue);
     if !warnings.iter().any(is_known) {
