@@ -439,7 +439,8 @@ impl<'a> Reader<'a> {
         let Some(instance) = metadata::Instance::find(newest, timeline, self.root, &self.wanted)? else {
             return Ok(None);
         };
-        let Some(revision) = self.consistent_revision(&instance).await? else { return Ok(None) };
+        let earlier = self.select_newest(&instance).await?.and_then(|rows| rows.consistent_revision);
+        let Some(revision) = earlier else { return Ok(None) };
         let (warnings, notes) = (self.warnings.len(), self.notes.len());
 
         let (_, keys) = self.keys(PointInTime::Revision(revision), Some(timeline)).await?;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use eyrie_archive::rows::RowGap;
-use eyrie_archive::{Catalog, PointInTime, Revision, StoredPath, UnixMillis};
+use eyrie_archive::{Catalog, PointInTime, StoredPath, UnixMillis};
 use eyrie_milvus::broadcast::BroadcastKind;
 use eyrie_milvus::ids::{CollectionId, HybridTs};
 use eyrie_milvus::logical::meta::{CollectionBackup, SegmentBackup};
@@ -189,13 +189,8 @@ impl Reader<'_> {
         Ok(wanted.collect())
     }
 
-    /// A revision of a few seconds earlier to use for the latest point in time, if binlogs of the wanted collections have
-    /// later writes than the row log. Those could be one half of an upsert.
-    pub(super) async fn consistent_revision(&self, instance: &Instance<'_>) -> Result<Option<Revision>> {
-        Ok(self.select_newest(instance).await?.and_then(|rows| rows.consistent_revision))
-    }
-
-    async fn select_newest(&self, instance: &Instance<'_>) -> Result<Option<ArchivedRows>> {
+    /// The messages of the wanted collections for the latest point in time.
+    pub(super) async fn select_newest(&self, instance: &Instance<'_>) -> Result<Option<ArchivedRows>> {
         if !self.has_row_log(instance)? {
             return Ok(None);
         }
