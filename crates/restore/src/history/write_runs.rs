@@ -1,9 +1,10 @@
 //! Finds the period of the largest delete or upsert of a history: a script writes in batches, over several seconds.
 
 use eyrie_archive::{TimelineId, UnixMillis};
+use eyrie_milvus::history::{Action, Subject};
 use eyrie_milvus::ids::CollectionId;
 
-use super::HistoryEntry;
+use super::{HistoryEntry, HistoryQuery};
 use crate::limits::DELETES_PAUSE_MAX_MS;
 
 /// A second belongs to the largest delete only with at least this part of its rows, so that everyday deletes do not.
@@ -48,19 +49,16 @@ pub struct WriteRun {
 impl WriteRuns {
     /// Remembers an entry if it is a delete or an upsert of the row log.
     pub fn add(&mut self, entry: &HistoryEntry) {
-        // No undo reaches across a truncate or a drop.
-        if let Some(event) =
-            entry.what.in_milvus().filter(|_| matches!(entry.what.names(), ["collection", "truncated" | "dropped"]))
-        {
-            let is_of_another = |run: &WriteRun| run.collection_id != event.collection_id;
-            self.deletes.retain(is_of_another);
-            self.upserts.retain(is_of_another);
-        }
-
-        let (Some(before_ms), Some(event)) = (entry.before_ms, entry.what.in_milvus()) else { return };
-        let seconds = match entry.what.names() {
-            ["rows", "deleted"] => &mut self.deletes,
-            ["rows", "upserted"] => &mut self.upserts,
+        let Some(event) = entry.what.in_milvus() else { return };
+        let (seconds, before_ms) = match (event.kind, event.action, entry.before_ms) {
+            (Subject::Rows, Action::Deleted, Some(before_ms)) => (&mut self.deletes, before_ms),
+            (Subject::Rows, Action::Upserted, Some(before_ms)) => (&mut self.upserts, before_ms),
+            // No undo reaches across a truncate or a drop.
+            (Subject::Collection, Action::Truncated | Action::Dropped, _) => {
+                self.deletes.retain(|run| run.collection_id != event.collection_id);
+                self.upserts.retain(|run| run.collection_id != event.collection_id);
+                return;
+            }
             _ => return,
         };
         seconds.push(WriteRun {
@@ -70,7 +68,7 @@ impl WriteRuns {
             collection: event.collection.clone().unwrap_or_default(),
             database: event.database.clone(),
             collection_id: event.collection_id,
-            is_upsert: entry.what.names() == ["rows", "upserted"],
+            is_upsert: event.action == Action::Upserted,
             rows: event.rows.unwrap_or(0).unsigned_abs(),
         });
     }
@@ -80,9 +78,9 @@ impl WriteRuns {
         find_largest(&self.deletes)
     }
 
-    /// The same for upserts.
-    pub fn largest_upsert(&self) -> Option<WriteRun> {
-        find_largest(&self.upserts)
+    /// The same for upserts. Every application upserts, so there is none unless the query looks for something.
+    pub fn largest_upsert(&self, query: &HistoryQuery) -> Option<WriteRun> {
+        find_largest(&self.upserts).filter(|_| query.collection.is_some() || !query.kinds.is_empty())
     }
 }
 
@@ -122,8 +120,8 @@ fn find_usual_max(seconds: &[&WriteRun], largest: &WriteRun) -> u64 {
 mod tests {
     use super::*;
 
-    /// The rows of the largest run among consecutive seconds with these rows.
-    fn count_largest(rows: &[u64]) -> u64 {
+    /// Consecutive seconds with these rows.
+    fn list_seconds(rows: &[u64], is_upsert: bool) -> Vec<WriteRun> {
         let seconds = (0..).step_by(1000).zip(rows).map(|(at_ms, rows)| WriteRun {
             timeline: TimelineId(1),
             before_ms: UnixMillis(at_ms - 1),
@@ -132,9 +130,25 @@ mod tests {
             database: None,
             rows: *rows,
             collection_id: None,
-            is_upsert: false,
+            is_upsert,
         });
-        find_largest(&seconds.collect::<Vec<_>>()).unwrap().rows
+        seconds.collect()
+    }
+
+    /// The rows of the largest run of deletes.
+    fn count_largest(rows: &[u64]) -> u64 {
+        find_largest(&list_seconds(rows, false)).unwrap().rows
+    }
+
+    #[test]
+    fn everyday_upserts_are_offered_for_an_undo_only_to_a_query_that_looks_for_something() {
+        let runs = WriteRuns { deletes: Vec::new(), upserts: list_seconds(&[20; 30], true) };
+        let of_collection = HistoryQuery { collection: Some("birds".into()), ..HistoryQuery::default() };
+        let of_kind = HistoryQuery { kinds: vec!["upserted".parse().unwrap()], ..HistoryQuery::default() };
+
+        assert_eq!(runs.largest_upsert(&HistoryQuery::default()), None);
+        assert_eq!(runs.largest_upsert(&of_collection).map(|run| run.rows), Some(600));
+        assert_eq!(runs.largest_upsert(&of_kind).map(|run| run.rows), Some(600));
     }
 
     #[test]
