@@ -1,7 +1,6 @@
 //! The names of collections, for the records of an encrypted archive, which have only their IDs.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::{Catalog, PointInTime, Revision};
@@ -24,13 +23,6 @@ const PREFIXES: [(&str, &str); 2] = [("ID ", ""), ("collection ", "collection ")
 #[derive(Debug, Clone, Default)]
 pub struct CollectionNames(BTreeMap<i64, String>);
 
-/// An ID that stands for its collection in a text.
-struct Mention {
-    id: i64,
-    /// The bytes that a name replaces.
-    place: Range<usize>,
-}
-
 impl CollectionNames {
     /// Asks the source, or else decrypts the newest keys of the archive. Has no names if both fail, or are slow.
     #[boxed]
@@ -43,20 +35,19 @@ impl CollectionNames {
         Self(census.collections().map(|(id, name)| (id.0, printable(name))).collect())
     }
 
-    /// Whether a text may have the ID of a collection in the place of its name.
-    pub fn are_wanted_in(text: &str) -> bool {
-        !find_mentions(text).is_empty()
+    /// Whether records of this archive may have the ID of a collection in the place of its name.
+    pub fn are_wanted_for(catalog: &Catalog) -> bool {
+        !catalog.sealed_to().is_empty() || catalog.has_earlier_keys()
+    }
+
+    /// Whether it has the name of this collection.
+    pub fn has(&self, id: i64) -> bool {
+        self.0.contains_key(&id)
     }
 
     /// Replaces the IDs of known collections.
     pub fn fill_in(&self, text: &str) -> String {
-        let mut filled = text.to_owned();
-        for Mention { id, place } in find_mentions(text).into_iter().rev() {
-            if let Some(name) = self.0.get(&id) {
-                filled.replace_range(place, name);
-            }
-        }
-        filled
+        PREFIXES.into_iter().fold(text.to_owned(), |text, (prefix, kept)| self.fill_in_after(&text, prefix, kept))
     }
 
     /// The same in all texts of a value.
@@ -67,6 +58,19 @@ impl CollectionNames {
             Value::Object(fields) => fields.values_mut().for_each(|field| self.fill_in_json(field)),
             _ => {}
         }
+    }
+
+    fn fill_in_after(&self, text: &str, prefix: &str, kept: &str) -> String {
+        let mut parts = text.split(prefix);
+        let mut filled = parts.next().unwrap_or_default().to_owned();
+        for part in parts {
+            let (digits, rest) = part.split_at(part.bytes().take_while(u8::is_ascii_digit).count());
+            match digits.parse::<i64>().ok().and_then(|id| self.0.get(&id)) {
+                Some(name) => filled.extend([kept, name.as_str(), rest]),
+                None => filled.extend([prefix, part]),
+            }
+        }
+        filled
     }
 }
 
@@ -96,21 +100,6 @@ pub async fn read_root_keys(
         }
     });
     read.await
-}
-
-/// In the order of the text.
-fn find_mentions(text: &str) -> Vec<Mention> {
-    let mut mentions = Vec::new();
-    for (prefix, kept) in PREFIXES {
-        for (start, _) in text.match_indices(prefix) {
-            let rest = &text[start + prefix.len()..];
-            let digits = rest.split(|letter: char| !letter.is_ascii_digit()).next().unwrap_or_default();
-            let place = start + kept.len()..start + prefix.len() + digits.len();
-            mentions.extend(digits.parse().ok().map(|id| Mention { id, place }));
-        }
-    }
-    mentions.sort_by_key(|mention| mention.place.start);
-    mentions
 }
 
 async fn ask_source(config: &Config, catalog: &Catalog, census: &mut Census) -> Result<()> {
@@ -144,7 +133,6 @@ mod tests {
         let text = names.fill_in(&format!("{known}, {unknown} and collection 47 lack insert_log/47/1"));
 
         assert_eq!(text, "birds, ID 471 and collection birds lack insert_log/47/1");
-        assert!(CollectionNames::are_wanted_in(&text));
-        assert!(!CollectionNames::are_wanted_in(&names.fill_in(&format!("the collection {known}"))));
+        assert!(names.has(47) && !names.has(471));
     }
 }
