@@ -71,7 +71,8 @@ pub(super) struct Recorded {
 /// The journal of one period of one collection.
 #[derive(Debug)]
 pub(super) struct Journal {
-    folder: PathBuf,
+    /// The directory of this machine's journals.
+    pub(super) folder: PathBuf,
     collection: CollectionId,
     period: (UnixMillis, UnixMillis),
     /// The collection's journals in the archive, by their names.
@@ -125,11 +126,6 @@ impl Journal {
         let mut names = self.list_names(RUNNING);
         names.remove(&self.name(self.period, RUNNING));
         names.iter().map(|name| Ok((self.read_running(name)?.1, self.locate(name)))).collect()
-    }
-
-    /// The directory of this machine's journals.
-    pub(super) fn folder(&self) -> &Path {
-        &self.folder
     }
 
     /// Locks the collection against other undos on this machine, and opens the file.

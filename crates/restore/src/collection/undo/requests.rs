@@ -39,7 +39,7 @@ pub(super) async fn select_requests(
     if request.is_reversal {
         let cause = format!(
             "no journal of an undo with this period was found in the archive or in {}",
-            journal.folder().display()
+            journal.folder.display()
         );
         return Err(Error::new(ErrorKind::Request, cause).advise(
             "run this command on the machine where that undo ran, as the same user. Or, to undo all writes of the \

@@ -33,7 +33,7 @@ pub(in crate::collection) struct RowLogReader {
     pub(super) point: (TimelineId, Revision),
     shards: Vec<Shard>,
     /// Whether the messages before their checkpoints are wanted, as far as the log has them.
-    includes_flushed: bool,
+    pub(super) includes_flushed: bool,
     /// How far [`RowLogReader::follow`] has read.
     cursor: Cursor,
     /// The state of the log when it last did.
@@ -137,11 +137,6 @@ impl RowLogReader {
     /// Whether it has all messages up to a time of Milvus.
     pub(super) fn is_complete_at(&self, time: HybridTs) -> bool {
         self.mark.complete_ms >= millis_of(time) || self.mark.complete_ts >= Some(time.0)
-    }
-
-    /// Lets [`RowLogReader::scan`] also read the messages before the checkpoints.
-    pub(super) fn include_flushed(&mut self) {
-        self.includes_flushed = true;
     }
 
     /// The bytes of the files of a period.

@@ -122,7 +122,7 @@ async fn read_around(archive: &Archive, reading: &Reading, run: &WriteRun) -> Re
     shards.retain(|shard| Some(shard.collection) == run.collection_id);
 
     let mut log = RowLogReader::open(archive, reading.clone(), (run.timeline, keys.revision), shards)?;
-    log.include_flushed();
+    log.includes_flushed = true;
     let period = (UnixMillis(run.before_ms.0 - UNUSUAL_CONTEXT_MS), UnixMillis(run.until_ms.0 + UNUSUAL_CONTEXT_MS));
     if log.measure(period)? > UNUSUAL_READ_LEN_MAX {
         return Ok(BTreeMap::new());

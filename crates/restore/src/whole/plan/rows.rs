@@ -151,15 +151,16 @@ impl<'p> Planner<'p> {
             let keys = planner.plan_kept(keys, (&mut self.warnings, &mut self.notes)).await?;
             return Ok(PlannedReplay { rows: None, keys });
         }
-        let rows = planner.plan(keys, revisions::used_log_id(self.catalog), &mut self.warnings).await?;
-        if let Some(rows) = &rows {
+        let mut rows = planner.plan(keys, revisions::used_log_id(self.catalog), &mut self.warnings).await?;
+        if let Some(rows) = &mut rows {
+            rows.keys.summary = self.summarize_replay(rows);
             context.queue_steps = queue_steps(found.iter().filter(|one| one.layout.roots.root != rows.keys.root));
             let has_inserts = rows.archived.replay.replayed().values().any(|replayed| replayed.inserts > 0);
             if has_inserts && ReleaseFault::SkipsFirstFlush.may_affect(&one.layout) && !changes.queue.is_private() {
                 self.warnings.push(Warning::Rows(RowWarning::FlushMayBeSkipped));
             }
         }
-        let keys = rows.as_ref().map(|rows| rows.keys.clone().with_summary(self.summarize_replay(rows)));
+        let keys = rows.as_ref().map(|rows| rows.keys.clone());
         Ok(PlannedReplay { rows, keys })
     }
 }

@@ -50,10 +50,6 @@ impl ReplayKeys {
         }
     }
 
-    pub(in crate::whole) fn with_summary(self, summary: Option<ReplaySummary>) -> Self {
-        Self { summary, ..self }
-    }
-
     /// The roots of its Milvus, once that has the added keys.
     pub(in crate::whole) fn complete_roots(&self, roots: &Roots) -> Roots {
         Roots { woodpecker: self.woodpecker.clone().or_else(|| roots.woodpecker.clone()), ..roots.clone() }
