@@ -149,8 +149,9 @@ fn read(path: &Path) -> Result<Vec<KeyChange>> {
             .context(format!("cannot use {}", path.display()))
             .advise(advice!("pass the undo file whose path `{}` printed", command!("heal")))
     };
-    let bytes = std::fs::read(path).map_err(|cause| invalid(cause.to_string()))?;
-    let file: UndoFile = serde_json::from_slice(&bytes).map_err(|_| invalid("it is not an undo file".into()))?;
+    let bytes = std::fs::read(path).map_err(|cause| invalid(cause.to_string()).caused_by(cause))?;
+    let file: UndoFile =
+        serde_json::from_slice(&bytes).map_err(|cause| invalid("it is not an undo file".into()).caused_by(cause))?;
     if file.eyrie_heal != UNDO_FORMAT {
         return Err(invalid("it was written by a newer version of eyrie".into()));
     }

@@ -87,9 +87,10 @@ fn select(mut layouts: Vec<Layout>, root: Option<&str>) -> Vec<Layout> {
 /// The live keys of a snapshot file, or of a database without a hash.
 pub(super) fn read_snapshot(path: &Path) -> Result<KeySpace> {
     let invalid = |fault: eyrie_disk::Error| {
-        Error::new(ErrorKind::LocalFile, fault.what)
+        Error::new(ErrorKind::LocalFile, &fault.what)
             .context(format!("cannot read {}", path.display()))
             .advise("pass a file written by `etcdctl snapshot save`")
+            .caused_by(fault)
     };
     let len = std::fs::metadata(path).map_err(|cause| Error::local("read", path, cause))?.len();
     let file = SnapshotFile::open_for_restore(path, len.is_multiple_of(SNAPSHOT_BLOCK_LEN)).map_err(invalid)?;

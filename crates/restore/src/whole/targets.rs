@@ -279,7 +279,7 @@ fn read_marker(path: &Path) -> Result<Option<RestoreMarker>> {
         return Err(invalid("it is not a regular file or is too large".into()));
     }
     let text = std::fs::read(path).map_err(|cause| Error::local("read", path, cause))?;
-    serde_json::from_slice(&text).map(Some).map_err(|error| invalid(error.to_string()))
+    serde_json::from_slice(&text).map(Some).map_err(|error| invalid(error.to_string()).caused_by(error))
 }
 
 /// `.NAME.eyrie-restore.ENDING` next to a file or directory.

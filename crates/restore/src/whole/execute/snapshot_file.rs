@@ -68,8 +68,9 @@ fn verify(Restored { keys, buckets }: &Restored, path: &Path) -> Result<()> {
     Ok(())
 }
 
-fn unreadable(fault: impl std::fmt::Display) -> Error {
-    Error::new(ErrorKind::Unverified, fault.to_string()).context("cannot read back the written snapshot file")
+fn unreadable(fault: impl std::error::Error + Send + Sync + 'static) -> Error {
+    let error = Error::new(ErrorKind::Unverified, fault.to_string()).caused_by(fault);
+    error.context("cannot read back the written snapshot file")
 }
 
 impl Source for &Restored {

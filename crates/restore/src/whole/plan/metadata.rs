@@ -110,6 +110,7 @@ fn load(file: &SnapshotFile, taken: &FullTaken, scratch: &Path) -> Result<(Histo
         let hash = history.hash_kv(file).map_err(|fault| {
             Error::new(ErrorKind::Damaged, format!("{fault}. Nothing was changed"))
                 .context("cannot compare the full snapshot with the hashes from the cluster members")
+                .caused_by(fault)
         })?;
         compare(hash, taken)?;
     }
