@@ -54,7 +54,8 @@ pub(super) fn plan_changes(checked: &Checked, losses: &[PlannedLoss], now_ms: u6
             let (before, after, sessions) = (value.to_vec(), value.to_vec(), sessions.clone());
             let change = changes.entry(name.clone()).or_insert(KeyChange { key: name, sessions, before, after });
             let edited = remedy.edit(file, &key, &change.after, now_ms);
-            change.after = edited.map_err(|bad| Error::new(ErrorKind::SourceUnusable, bad.to_string()))?;
+            change.after =
+                edited.map_err(|bad| Error::new(ErrorKind::SourceUnusable, bad.to_string()).caused_by(bad))?;
         }
     }
     Ok(changes.into_values().collect())

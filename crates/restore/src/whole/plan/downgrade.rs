@@ -25,7 +25,7 @@ impl Planner<'_> {
         for layout in found.iter().map(|one| &one.layout).filter(|layout| changes.is_downgrade(layout)) {
             let from = layout.release();
             downgrade::check(layout, keys.pairs(), to).map_err(|why| {
-                Error::new(ErrorKind::Request, why.to_string()).advise(format!(
+                Error::new(ErrorKind::Request, why.to_string()).caused_by(why).advise(format!(
                     "restore for Milvus {from} (--for-milvus {from}), and copy its collections to the older Milvus \
                      with a client"
                 ))

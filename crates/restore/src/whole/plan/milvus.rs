@@ -281,9 +281,9 @@ fn transform_keys(
 ) -> Result<TransformReport> {
     let mut transform = Transform::new(&instance.layout, &instance.catalog, options);
     for (key, value) in keys.pairs() {
-        let outcome = transform
-            .apply(&key, &value)
-            .map_err(|bad| Error::new(ErrorKind::Request, bad.to_string()).advise(Remedy::RestoreVerbatim))?;
+        let outcome = transform.apply(&key, &value).map_err(|bad| {
+            Error::new(ErrorKind::Request, bad.to_string()).caused_by(bad).advise(Remedy::RestoreVerbatim)
+        })?;
         let to = match outcome {
             Outcome::Keep => continue,
             Outcome::Change { key, value } => Some((Bytes::from(key), Bytes::from(value))),
