@@ -6,15 +6,18 @@ use std::path::PathBuf;
 use clap::builder::ValueParser;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
-use clap::{ArgMatches, Command, CommandFactory, FromArgMatches};
+use clap::{ArgMatches, Command, Parser};
 
-/// Parses a command line; the first argument is the program name. Prints help and errors.
+use crate::Exit;
+
+/// Parses the arguments of `program`. Prints help and errors.
 ///
 /// # Errors
 /// The exit code, if there is nothing to run.
-pub(crate) fn parse<T: CommandFactory + FromArgMatches>(args: impl IntoIterator<Item = OsString>) -> Result<T, i32> {
+pub(crate) fn parse<T: Parser>(program: &str, args: Vec<OsString>) -> Exit<T> {
     let mut command = T::command();
-    let read = command.try_get_matches_from_mut(args).and_then(|matches| {
+    let line = std::iter::once(program.into()).chain(args);
+    let read = command.try_get_matches_from_mut(line).and_then(|matches| {
         check(&command, &matches).map_err(|why| command.error(ErrorKind::ValueValidation, why))?;
         T::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
     });
@@ -68,7 +71,7 @@ fn check(command: &Command, matches: &ArgMatches) -> Result<(), String> {
 mod tests {
     use std::collections::BTreeMap;
 
-    use clap::Parser;
+    use clap::CommandFactory;
 
     use super::*;
 
@@ -89,7 +92,7 @@ mod tests {
 
     #[test]
     fn paths_that_the_shell_left_alone_are_refused() {
-        let read = |line: &str| parse::<Line>(line.split(' ').map(OsString::from)).map(drop);
+        let read = |line: &str| parse::<Line>("x", line.split(' ').skip(1).map(OsString::from).collect()).map(drop);
         assert_eq!(read("x --data-dir=/a --word=~/b deeper /c"), Ok(()));
         for line in ["x --data-dir=~/a", "x deeper $HOME/c", "x deeper /c --data-dir ~/a"] {
             assert_eq!(read(line), Err(2), "{line}");

@@ -7,7 +7,7 @@ use clap_complete::Shell;
 use eyrie_ctl::cli;
 
 use crate::serve::flags;
-use crate::{agent, backup, console, doctor, milvus_backup, mirror, output, up, utl};
+use crate::{Exit, agent, backup, console, doctor, milvus_backup, mirror, output, up, utl};
 
 /// Print the completion script for a shell
 #[derive(Parser)]
@@ -26,15 +26,12 @@ struct Arguments {
 }
 
 /// Runs the command and returns the exit code.
-pub(crate) fn run(args: Vec<OsString>) -> i32 {
-    let shell = match crate::arguments::parse::<Arguments>(std::iter::once("eyrie completion".into()).chain(args)) {
-        Ok(arguments) => arguments.shell,
-        Err(code) => return code,
-    };
+pub(crate) fn run(args: Vec<OsString>) -> Exit {
+    let Arguments { shell } = crate::arguments::parse("eyrie completion", args)?;
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut all_commands(), "eyrie", &mut script);
     output::out(&String::from_utf8_lossy(&script));
-    0
+    Ok(0)
 }
 
 /// All commands, including those that have etcd's own parsers.

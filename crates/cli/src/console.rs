@@ -12,7 +12,8 @@ use eyrie_repository::Result;
 use eyrie_repository::config::Config;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use crate::{doctor, output};
+use crate::backup::{OrExit, Output};
+use crate::{Exit, doctor, output};
 
 /// Serve the web console for an archive and its source, without an agent
 ///
@@ -33,11 +34,8 @@ pub(super) struct Arguments {
 }
 
 /// Runs until Ctrl-C; returns the exit code.
-pub(crate) fn run(args: Vec<OsString>) -> i32 {
-    let arguments = match crate::arguments::parse::<Arguments>(std::iter::once("eyrie console".into()).chain(args)) {
-        Ok(arguments) => arguments,
-        Err(code) => return code,
-    };
+pub(crate) fn run(args: Vec<OsString>) -> Exit {
+    let arguments: Arguments = crate::arguments::parse("eyrie console", args)?;
     // there is nothing to finish
     for signal in [SIGINT, SIGTERM] {
         let _ = signal_hook::flag::register_conditional_shutdown(signal, 0, std::sync::Arc::new(true.into()));
@@ -48,13 +46,7 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
         config.console.identity = arguments.identity.map(SecretSource::File).or(config.console.identity);
         start(&config, &file, None)
     });
-    match started {
-        Ok(console) => output::line(&announcement(&console)),
-        Err(error) => {
-            eprintln!("Error: {error}");
-            return 2;
-        }
-    }
+    output::line(&announcement(&started.or_refuse(Output::Text)?));
     loop {
         std::thread::park();
     }

@@ -32,6 +32,9 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::exit;
 
+/// The result of a command or of a step. An error has been printed, and only its exit code is left.
+type Exit<T = i32> = Result<T, i32>;
+
 const HELP: &str = "\
 Eyrie: an etcd-compatible metadata store, and backup for Milvus.
 
@@ -59,25 +62,26 @@ pub fn main() -> ! {
     let program = program.to_string_lossy().into_owned();
     let args: Vec<OsString> = args.collect();
     let called = Path::new(&program).file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
-    exit(match called.as_str() {
+    let (Ok(code) | Err(code)) = match called.as_str() {
         "etcd" => match args.first().and_then(|word| proxy::COMMANDS.into_iter().find(|command| word == command)) {
-            Some(command) => proxy::refuse(command),
+            Some(command) => Err(proxy::refuse(command)),
             None => serve::run("etcd", args),
         },
-        "etcdctl" => eyrie_ctl::run("etcdctl", args, utl),
-        "etcdutl" => utl(args),
+        "etcdctl" => Ok(eyrie_ctl::run("etcdctl", args, utl::run)),
+        "etcdutl" => Ok(utl::run(args)),
         "milvus-backup" => milvus_backup::run("milvus-backup", args),
         _ => eyrie(&program, args),
-    })
+    };
+    exit(code)
 }
 
-fn eyrie(program: &str, mut args: Vec<OsString>) -> i32 {
+fn eyrie(program: &str, mut args: Vec<OsString>) -> Exit {
     let first = if args.is_empty() { OsString::from("help") } else { args.remove(0) };
     match first.to_string_lossy().as_ref() {
         "up" => up::run(program, args),
         "serve" => serve::run(&format!("{program} serve"), args),
-        "ctl" => eyrie_ctl::run(&format!("{program} ctl"), args, utl),
-        "utl" => utl(args),
+        "ctl" => Ok(eyrie_ctl::run(&format!("{program} ctl"), args, utl::run)),
+        "utl" => Ok(utl::run(args)),
         "backup" => backup::run(args),
         "milvus-backup" => milvus_backup::run(&format!("{program} milvus-backup"), args),
         "agent" => agent::run(args),
@@ -85,14 +89,14 @@ fn eyrie(program: &str, mut args: Vec<OsString>) -> i32 {
         "completion" => completion::run(args),
         "mirror" => mirror::run(program, args),
         "doctor" => doctor::run(args),
-        command if proxy::COMMANDS.contains(&command) => proxy::refuse(command),
+        command if proxy::COMMANDS.contains(&command) => Err(proxy::refuse(command)),
         "version" | "--version" | "-version" => {
             output::out(&version::text());
-            0
+            Ok(0)
         }
         "help" | "--help" | "-help" | "-h" => {
             output::out(HELP);
-            0
+            Ok(0)
         }
         other => {
             let all = completion::all_commands();
@@ -102,12 +106,7 @@ fn eyrie(program: &str, mut args: Vec<OsString>) -> i32 {
             let near = if is_of_serve { Some(format!("serve {flag} …")) } else { near.map(str::to_owned) };
             let hint = near.map(|near| format!(" Did you mean `{program} {near}`?")).unwrap_or_default();
             eprintln!("There is no command `{other}`.{hint}\n\n{HELP}");
-            2
+            Err(2)
         }
     }
-}
-
-/// Help and errors use the name `etcdutl` regardless of the program name, as those of etcdctl do.
-fn utl(args: Vec<OsString>) -> i32 {
-    utl::run(std::iter::once("etcdutl".into()).chain(args).collect())
 }

@@ -14,6 +14,7 @@ use eyrie_object_storage::progress::Reporter;
 use eyrie_text::{byte_size, plural, printable};
 use serde_json::json;
 
+use crate::Exit;
 use crate::output::out;
 use crate::progress::{Output, Progress, json};
 
@@ -123,26 +124,16 @@ pub(crate) enum Refusal {
 type BoxedError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Runs the command and returns the exit code.
-pub(crate) fn run(program: &str, args: Vec<OsString>) -> i32 {
-    let args = std::iter::once(OsString::from(format!("{program} mirror"))).chain(args);
-    let arguments = match crate::arguments::parse::<Arguments>(args) {
-        Ok(arguments) => arguments,
-        Err(code) => return code,
-    };
-    let opened = open(&arguments).and_then(|both| Ok((both, runtime()?)));
-    match opened {
-        Ok(((source, target), runtime)) => {
-            let code = runtime.block_on(work(&arguments, &source, &target));
-            // Do not wait for unfinished reads, whose results are no longer needed.
-            runtime.shutdown_background();
-            code
-        }
-        Err(error) => refused(arguments.output, &error),
-    }
-}
+pub(crate) fn run(program: &str, args: Vec<OsString>) -> Exit {
+    let arguments: Arguments = crate::arguments::parse(&format!("{program} mirror"), args)?;
+    let refuse = |error: Refusal| refused(arguments.output, &error);
+    let (source, target) = open(&arguments).map_err(refuse)?;
+    let runtime = tokio::runtime::Runtime::new().map_err(Refusal::Runtime).map_err(refuse)?;
 
-fn runtime() -> Result<tokio::runtime::Runtime, Refusal> {
-    tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(Refusal::Runtime)
+    let code = runtime.block_on(work(&arguments, &source, &target));
+    // Do not wait for unfinished reads, whose results are no longer needed.
+    runtime.shutdown_background();
+    Ok(code)
 }
 
 fn refused(output: Output, error: &Refusal) -> i32 {

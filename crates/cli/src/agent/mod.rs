@@ -9,10 +9,10 @@ use eyrie_repository::ErrorKind;
 use eyrie_repository::config::{Config, ConsoleSection};
 
 use crate::backup::take::stop;
-use crate::backup::{Exit, OrExit, Output, refused};
+use crate::backup::{OrExit, Output, refused};
 use crate::progress::log::Level;
 use crate::progress::{self, Progress, log};
-use crate::{console, doctor, memory, notify, output};
+use crate::{Exit, console, doctor, memory, notify, output};
 
 /// Stopped on request.
 const DONE: i32 = 0;
@@ -56,15 +56,11 @@ pub(super) struct Arguments {
 }
 
 /// Runs the command and returns the exit code.
-pub(crate) fn run(args: Vec<OsString>) -> i32 {
+pub(crate) fn run(args: Vec<OsString>) -> Exit {
     memory::use_small_pages();
     memory::release_early();
-    let args = std::iter::once(OsString::from("eyrie agent")).chain(args);
-    let (Ok(code) | Err(code)) = crate::arguments::parse::<Arguments>(args).and_then(serve);
-    code
-}
+    let arguments: Arguments = crate::arguments::parse("eyrie agent", args)?;
 
-fn serve(arguments: Arguments) -> Exit {
     let file = crate::config::named_or_found(arguments.config.as_ref()).or_refuse(Output::Text)?;
     let config = crate::config::read(&file).or_refuse(Output::Text)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

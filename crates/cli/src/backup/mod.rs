@@ -45,6 +45,7 @@ use eyrie_repository::archive::typed_time::parse_start;
 use eyrie_repository::{Error, ErrorKind, Result};
 use eyrie_text::ArchiveFlags;
 
+use crate::Exit;
 use crate::output::describe_error;
 pub(crate) use crate::progress::Output;
 
@@ -54,9 +55,6 @@ const DONE: i32 = 0;
 const FAILED: i32 = 1;
 /// Nothing was done.
 const REFUSED: i32 = 2;
-
-/// The result of a command or of a step. An error has been printed, and only its exit code is left.
-pub(crate) type Exit<T = i32> = Result<T, i32>;
 
 /// Prints the error of a step that ends its command.
 pub(crate) trait OrExit<T> {
@@ -196,11 +194,8 @@ struct Keygen {
 }
 
 /// Runs the command and returns the exit code.
-pub(crate) fn run(args: Vec<OsString>) -> i32 {
-    let arguments = match parse(&args) {
-        Ok(arguments) => arguments,
-        Err(code) => return code,
-    };
+pub(crate) fn run(args: Vec<OsString>) -> Exit {
+    let arguments = parse(&args)?;
     if matches!(
         arguments.command,
         Command::Take(_)
@@ -228,19 +223,15 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
         // Reading many files at once starts dozens of threads. They would take turns with later reads, and each keep its buffers.
         runtime.thread_keep_alive(std::time::Duration::from_millis(10));
     }
-    let runtime = match runtime.enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => return refused(&format!("cannot start: {error}")),
-    };
-    let (Ok(code) | Err(code)) = runtime.block_on(arguments.command.run());
+    let runtime = runtime.enable_all().build().map_err(|error| refused(&format!("cannot start: {error}")))?;
+    let code = runtime.block_on(arguments.command.run());
     runtime.block_on(finish_releases());
     code
 }
 
-/// Parses the command line, and notes its flags for advice. The error is the exit code.
-fn parse(args: &[OsString]) -> Result<Arguments, i32> {
-    let line = std::iter::once(OsString::from("eyrie backup")).chain(args.iter().cloned());
-    let arguments = crate::arguments::parse::<Arguments>(line)?;
+/// Parses the command line, and notes its flags for advice.
+fn parse(args: &[OsString]) -> Exit<Arguments> {
+    let arguments: Arguments = crate::arguments::parse("eyrie backup", args.to_vec())?;
     crate::output::set_verbose(arguments.verbose);
     // these have other flags, or run where the user does not type
     if !matches!(arguments.command, Command::Init(_) | Command::Recover(_) | Command::RecoverWorker(_)) {

@@ -30,7 +30,8 @@ use self::collect::Members;
 pub(crate) use self::console::inspector;
 use self::model::{MemberStatus, Observations, ObservedMember};
 use self::rules::{Finding, Severity, findings};
-use crate::output;
+use crate::backup::OrExit;
+use crate::{Exit, output};
 
 /// The command line is invalid, or a file that it names cannot be read.
 const USAGE: i32 = 64;
@@ -102,12 +103,9 @@ struct Subject {
 }
 
 /// Runs the command and returns the exit code.
-pub(crate) fn run(args: Vec<OsString>) -> i32 {
+pub(crate) fn run(args: Vec<OsString>) -> Exit {
     let has_endpoints = args.iter().any(|arg| arg.as_encoded_bytes().starts_with(b"--endpoints"));
-    let args = match crate::arguments::parse::<Args>(std::iter::once("eyrie doctor".into()).chain(args)) {
-        Ok(args) => args,
-        Err(code) => return if code == 0 { 0 } else { USAGE },
-    };
+    let args: Args = crate::arguments::parse("eyrie doctor", args).map_err(|code| if code == 0 { 0 } else { USAGE })?;
     let examined = args.subject(has_endpoints).and_then(|subject| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| format!("cannot start: {error}"))?;
@@ -115,13 +113,7 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
         let running = subject.config.as_ref().filter(|_| args.snapshot.is_none());
         Ok((seen, bucket, running.and_then(|config| runtime.block_on(queue::examine(config)))))
     });
-    let (seen, bucket, queue) = match examined {
-        Ok(examined) => examined,
-        Err(why) => {
-            eprintln!("Error: {why}");
-            return USAGE;
-        }
-    };
+    let (seen, bucket, queue) = examined.or_refuse(crate::progress::Output::Text).map_err(|_| USAGE)?;
 
     let mut found = if args.snapshot.is_some() { Vec::new() } else { findings(&seen) };
     // only a configured queue has a finding of its own
@@ -133,9 +125,9 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
         Output::Json => output::out(&json(&seen, bucket.as_ref(), &found)),
     }
     match found.first().map(|finding| finding.severity) {
-        None | Some(Severity::Note) => 0,
-        Some(Severity::Warning) => 1,
-        Some(Severity::Critical) => 2,
+        None | Some(Severity::Note) => Ok(0),
+        Some(Severity::Warning) => Ok(1),
+        Some(Severity::Critical) => Ok(2),
     }
 }
 

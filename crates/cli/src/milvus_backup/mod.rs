@@ -22,6 +22,7 @@ use eyrie_milvus_backup::{Error, check, verify};
 use eyrie_text::plural;
 use serde_json::json;
 
+use crate::Exit;
 use crate::output::out;
 use crate::progress::{Output, Progress};
 
@@ -142,32 +143,22 @@ struct Context {
 }
 
 /// Runs the command and returns the exit code.
-pub(crate) fn run(program: &str, args: Vec<OsString>) -> i32 {
-    let args = std::iter::once(OsString::from(program)).chain(args);
-    let arguments = match crate::arguments::parse::<Arguments>(args) {
-        Ok(arguments) => arguments,
-        Err(code) => return code,
-    };
-    let read = match configuration(&arguments) {
-        Ok(read) => read,
-        Err(error) => return report_failure(arguments.output, &error.to_string(), error.kind.word()),
-    };
+pub(crate) fn run(program: &str, args: Vec<OsString>) -> Exit {
+    let arguments: Arguments = crate::arguments::parse(program, args)?;
+    let output = arguments.output;
+    let fail = |error: Error| report_failure(output, &error.to_string(), error.kind.word());
+    let read = configuration(&arguments).map_err(fail)?;
     for warning in &read.warnings {
         eprintln!("Warning: {warning}");
     }
     if let Command::Config(config) = &arguments.command {
-        return config.run(&read, arguments.output);
+        return Ok(config.run(&read, output));
     }
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => return report_failure(arguments.output, &format!("cannot start: {error}"), "start"),
-    };
-    let context = Context {
-        serves_scripts: program == "milvus-backup",
-        began: Instant::now(),
-        settings: read.settings,
-        output: arguments.output,
-    };
+
+    let runtime = tokio::runtime::Runtime::new();
+    let runtime = runtime.map_err(|error| report_failure(output, &format!("cannot start: {error}"), "start"))?;
+    let serves_scripts = program == "milvus-backup";
+    let context = Context { serves_scripts, began: Instant::now(), settings: read.settings, output };
     let code = runtime.block_on(async {
         match arguments.command {
             Command::Check(check) => context.check(&check).await,
@@ -184,7 +175,7 @@ pub(crate) fn run(program: &str, args: Vec<OsString>) -> i32 {
         }
     });
     runtime.shutdown_background();
-    code.unwrap_or_else(|error| report_failure(context.output, &error.to_string(), error.kind.word()))
+    code.map_err(fail)
 }
 
 /// Prints why the command failed.

@@ -21,30 +21,21 @@ use std::ffi::OsString;
 use eyrie_server::log;
 
 use self::flag_values::{Note, Stop};
-use crate::{output, run, version};
+use crate::{Exit, output, run, version};
 
 /// Runs a member until a signal stops it; returns the exit code.
-pub(crate) fn run(program: &str, args: Vec<OsString>) -> i32 {
+pub(crate) fn run(program: &str, args: Vec<OsString>) -> Exit {
+    let end = |stop: Stop| end(program, stop);
     let args: Vec<String> = args.into_iter().map(|arg| arg.to_string_lossy().into_owned()).collect();
     let variables: Vec<(String, String)> = std::env::vars_os()
         .map(|(name, value)| (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned()))
         .collect();
-    let mut given = match flag_values::read(&args, &variables, |path| Ok(eyrie_text::read(path)?)) {
-        Ok(given) => given,
-        Err(stop) => return end(program, stop),
-    };
-    if let Err(error) = log::init(&settings::log_config(&given)) {
-        log::error!("failed to verify flags", "error" = error.to_string());
-        return 1;
-    }
+    let mut given = flag_values::read(&args, &variables, |path| Ok(eyrie_text::read(path)?)).map_err(end)?;
+    log::init(&settings::log_config(&given)).map_err(Stop::verify).map_err(end)?;
     let is_default_dir = given.get("data-dir").is_none_or(str::is_empty);
-    if let Err(stop) = image::apply(&mut given, &variables) {
-        return end(program, stop);
-    }
-    let config = match settings::config(&given) {
-        Ok(config) => config,
-        Err(stop) => return end(program, stop),
-    };
+    image::apply(&mut given, &variables).map_err(end)?;
+    let config = settings::config(&given).map_err(end)?;
+
     for note in &given.notes {
         log_note(note);
     }
@@ -77,7 +68,7 @@ pub(crate) fn run(program: &str, args: Vec<OsString>) -> i32 {
     if backup_config.is_some() && !config.auto_membership {
         log::warn!("--backup-config-file has no effect without --auto-membership");
     }
-    run::until_signal_with(&config, backup_config.map(|file| archive::check_of(file.into())), |_| {})
+    Ok(run::until_signal_with(&config, backup_config.map(|file| archive::check_of(file.into())), |_| {}))
 }
 
 fn end(program: &str, stop: Stop) -> i32 {

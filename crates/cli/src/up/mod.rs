@@ -15,7 +15,7 @@ use eyrie_server::config::AutoCompaction;
 
 use self::backup::{Backup, Settings};
 use crate::run::{self, Moment};
-use crate::{local_store, output};
+use crate::{Exit, local_store, output};
 
 /// Milvus needs automatic compaction, and its own Compose file and chart keep this many revisions.
 const REVISIONS_KEPT: u32 = 1000;
@@ -54,16 +54,10 @@ pub(super) struct Options {
 }
 
 /// Runs until Ctrl-C; returns the exit code.
-pub(crate) fn run(program: &str, args: Vec<OsString>) -> i32 {
-    let args = std::iter::once(OsString::from("eyrie up")).chain(args);
-    let mut options = match crate::arguments::parse::<Options>(args) {
-        Ok(options) => options,
-        Err(code) => return code,
-    };
-    match choose_address((Ipv4Addr::LOCALHOST, options.port).into()) {
-        Ok(address) => options.port = address.port(),
-        Err(_) => return refuse_port(program, options.port),
-    }
+pub(crate) fn run(program: &str, args: Vec<OsString>) -> Exit {
+    let mut options: Options = crate::arguments::parse("eyrie up", args)?;
+    let address = choose_address((Ipv4Addr::LOCALHOST, options.port).into());
+    options.port = address.map_err(|_| refuse_port(program, options.port))?.port();
 
     let store = options.data.join("store");
     let continued = std::fs::read_dir(&store).is_ok_and(|mut entries| entries.next().is_some());
@@ -71,7 +65,7 @@ pub(crate) fn run(program: &str, args: Vec<OsString>) -> i32 {
     if let Err(error) = prepare(&options.data, &log_file) {
         eprintln!("Cannot write to {}: {error}", options.data.display());
         eprintln!("  Use another directory:  {program} up --data DIR");
-        return 1;
+        return Err(1);
     }
 
     let config = store_config(&options, store);
@@ -96,7 +90,7 @@ pub(crate) fn run(program: &str, args: Vec<OsString>) -> i32 {
         eprintln!("{}", last_error(&log_file));
         eprintln!("See {} for details.", log_file.display());
     }
-    code
+    Ok(code)
 }
 
 /// Checks that an address is free. Port 0 is replaced by a free one, so that it can be printed.

@@ -23,10 +23,9 @@ use eyrie_ctl::cli::Parsed;
 use eyrie_ctl::exit::{self, CommandResult, Failure};
 use tree::ETCDUTL;
 
-/// Runs the program and returns the exit code. `args[0]` is the program name, which is not used: messages always name
-/// `etcdutl`, because scripts may compare them.
+/// Runs the program and returns the exit code. Messages always name `etcdutl`, because scripts may compare them.
 pub(crate) fn run(args: Vec<OsString>) -> i32 {
-    match ETCDUTL.parse(args.into_iter().skip(1).collect()) {
+    match ETCDUTL.parse(args) {
         Ok(invocation) => exit::report((invocation.run)(&invocation.parsed)),
         Err(code) => code,
     }
