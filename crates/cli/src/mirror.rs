@@ -232,7 +232,9 @@ async fn follow(
 ) -> i32 {
     let every = Duration::from_secs(arguments.every);
     let stop = async {
-        let _ = stop_signal().await;
+        if let Ok(mut signals) = crate::run::Signals::catch() {
+            signals.next().await;
+        }
     };
     screen.progress.line(&format!("Watching {source}, every {} s. Ctrl-C stops.", arguments.every));
     let round_ended = |round: Round| screen.round(&round);
@@ -244,15 +246,6 @@ async fn follow(
             DONE
         }
         Err(error) => refused(arguments.output, &Refusal::Storage(error)),
-    }
-}
-
-/// Completes on SIGINT or SIGTERM.
-async fn stop_signal() -> std::io::Result<()> {
-    let mut term = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
-    tokio::select! {
-        interrupted = tokio::signal::ctrl_c() => interrupted,
-        _ = term.recv() => Ok(()),
     }
 }
 

@@ -20,19 +20,11 @@ pub(crate) fn stopping() {
     send("STOPPING=1");
 }
 
-/// Requests timeout extensions from systemd until dropped. Log replay, waiting for a quorum and flushing tables may
-/// exceed systemd's timeouts; if systemd killed the process, the work would start again from the beginning.
+/// Requests timeout extensions from systemd until the result is dropped. Log replay, waiting for a quorum and flushing
+/// tables may exceed systemd's timeouts; if systemd killed the process, the work would start again from the beginning.
 #[must_use]
-pub(crate) struct ExtendTimeout {
-    /// Closed on drop.
-    _running: Option<SyncSender<()>>,
-}
-
-/// See [`ExtendTimeout`].
-pub(crate) fn extend_timeout() -> ExtendTimeout {
-    if std::env::var_os("NOTIFY_SOCKET").is_none() {
-        return ExtendTimeout { _running: None };
-    }
+pub(crate) fn extend_timeout() -> Option<SyncSender<()>> {
+    std::env::var_os("NOTIFY_SOCKET")?;
     let (running, ended) = std::sync::mpsc::sync_channel(0);
     let ask = move || {
         while ended.recv_timeout(EXTEND_INTERVAL) == Err(RecvTimeoutError::Timeout) {
@@ -41,7 +33,7 @@ pub(crate) fn extend_timeout() -> ExtendTimeout {
     };
     // Without the thread, systemd's own timeouts apply.
     let _ = std::thread::Builder::new().name("notify".into()).spawn(ask);
-    ExtendTimeout { _running: Some(running) }
+    Some(running)
 }
 
 /// Errors are ignored: notifications are optional.

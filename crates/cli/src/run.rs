@@ -23,28 +23,41 @@ pub(crate) enum Moment {
     Stopped,
 }
 
+/// SIGTERM and SIGINT.
+pub(crate) struct Signals(Signal, Signal);
+
+impl Signals {
+    pub(crate) fn catch() -> std::io::Result<Self> {
+        Ok(Self(signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?))
+    }
+
+    /// Waits for one of them, and returns its number.
+    pub(crate) async fn next(&mut self) -> i32 {
+        let Self(term, int) = self;
+        tokio::select! {
+            _ = term.recv() => SIGTERM,
+            _ = int.recv() => SIGINT,
+        }
+    }
+}
+
 /// Runs a member until SIGTERM or SIGINT, then stops it gracefully; a second signal ends the process immediately.
 ///
 /// Afterwards the process ends by the same signal, as its parent expects. The first process of a container exits with 0
-/// instead.
-pub(crate) fn until_signal(config: &Config, on_phase: impl Fn(Moment)) -> i32 {
-    until_signal_with(config, None, on_phase)
-}
-
-/// As [`until_signal`], with an archive that a member without data checks before it founds a cluster.
-pub(crate) fn until_signal_with(config: &Config, archive: Option<Box<ArchiveCheck>>, on_phase: impl Fn(Moment)) -> i32 {
+/// instead. A member without data checks `archive` before it founds a cluster.
+pub(crate) fn until_signal(config: &Config, archive: Option<Box<ArchiveCheck>>, on_phase: impl Fn(Moment)) -> i32 {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => return failed(&format!("cannot start the signal thread: {error}")),
     };
-    let (mut term, mut int) = match runtime.block_on(async { signals() }) {
+    let mut signals = match runtime.block_on(async { Signals::catch() }) {
         Ok(signals) => signals,
         Err(error) => return failed(&format!("cannot install signal handlers: {error}")),
     };
     let config = &for_this_process(config);
     let mut damage: Option<String> = None;
     let mut starting = Some(notify::extend_timeout());
-    if let Err(code) = runtime.block_on(prepare(config, archive, &mut term, &mut int)) {
+    if let Err(code) = runtime.block_on(prepare(config, archive, &mut signals)) {
         return code;
     }
 
@@ -63,7 +76,7 @@ pub(crate) fn until_signal_with(config: &Config, archive: Option<Box<ArchiveChec
         };
         let ended = runtime.block_on(async {
             tokio::select! {
-                number = next(&mut term, &mut int) => Ok(number),
+                number = signals.next() => Ok(number),
                 why = server.failed() => Err(why),
                 never = serve(&server, ready) => match never {},
             }
@@ -86,17 +99,12 @@ pub(crate) fn until_signal_with(config: &Config, archive: Option<Box<ArchiveChec
             let _ = server.stop();
             1
         }
-        Ok(number) => stop(server, number, on_phase, &runtime, &mut term, &mut int),
+        Ok(number) => stop(server, number, on_phase, &runtime, &mut signals),
     }
 }
 
 /// Prepares the data directory, which may wait for other members. The error is the exit code.
-async fn prepare(
-    config: &Config,
-    archive: Option<Box<ArchiveCheck>>,
-    term: &mut Signal,
-    int: &mut Signal,
-) -> Result<(), i32> {
+async fn prepare(config: &Config, archive: Option<Box<ArchiveCheck>>, signals: &mut Signals) -> Result<(), i32> {
     let (done, prepared) = tokio::sync::oneshot::channel();
     let config = config.clone();
     // Not a blocking task: the runtime would wait for it at its end.
@@ -107,7 +115,7 @@ async fn prepare(
             Ok(outcome) => outcome.map_err(|why| failed(&why)),
             Err(_) => Err(failed("internal error: the startup thread panicked")),
         },
-        number = next(term, int) => {
+        number = signals.next() => {
             log::info!("received signal; shutting down", "signal" = name(number));
             Err(end_by(number))
         }
@@ -120,21 +128,14 @@ pub(crate) fn for_this_process(config: &Config) -> Config {
 }
 
 /// Stops the member after a signal; a second signal ends the process immediately.
-fn stop(
-    server: Server,
-    number: i32,
-    on_phase: impl Fn(Moment),
-    runtime: &Runtime,
-    term: &mut Signal,
-    int: &mut Signal,
-) -> i32 {
+fn stop(server: Server, number: i32, on_phase: impl Fn(Moment), runtime: &Runtime, signals: &mut Signals) -> i32 {
     log::info!("received signal; shutting down", "signal" = name(number));
     on_phase(Moment::Stopping);
     let stopped = std::thread::spawn(move || server.stop().is_ok());
     let second = runtime.block_on(async {
         loop {
             tokio::select! {
-                _ = next(term, int) => break true,
+                _ = signals.next() => break true,
                 () = tokio::time::sleep(Duration::from_millis(10)) => if stopped.is_finished() { break false },
             }
         }
@@ -159,19 +160,6 @@ async fn serve(server: &Server, ready: impl FnOnce()) -> std::convert::Infallibl
     }
     ready();
     std::future::pending().await
-}
-
-/// Catches SIGTERM and SIGINT.
-pub(crate) fn signals() -> std::io::Result<(Signal, Signal)> {
-    Ok((signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?))
-}
-
-/// Waits for one of them, and returns its number.
-pub(crate) async fn next(term: &mut Signal, int: &mut Signal) -> i32 {
-    tokio::select! {
-        _ = term.recv() => SIGTERM,
-        _ = int.recv() => SIGINT,
-    }
 }
 
 /// Ends the process by the signal, so that its parent sees the cause. The first process of a container cannot do this

@@ -19,7 +19,7 @@ use super::settings::Settings;
 use super::{DONE, Exit, FAILED, OrExit, Output, failed, protection, refused};
 use crate::progress::log::Level;
 use crate::progress::{self, Progress};
-use crate::run;
+use crate::run::Signals;
 
 /// What both commands have.
 #[derive(clap::Args)]
@@ -268,12 +268,12 @@ fn describe(done: &RunSummary, kept: bool, advisor: &protection::Advisor) -> Str
 
 /// Completes on the first SIGTERM or SIGINT.
 pub(crate) fn stop() -> std::io::Result<impl Future<Output = ()>> {
-    let (mut term, mut int) = run::signals()?;
+    let mut signals = Signals::catch()?;
     Ok(async move {
-        run::next(&mut term, &mut int).await;
+        signals.next().await;
         // a second signal ends the process immediately
         tokio::spawn(async move {
-            run::next(&mut term, &mut int).await;
+            signals.next().await;
             std::process::exit(FAILED);
         });
     })

@@ -70,7 +70,7 @@ pub(crate) fn run(program: &str, args: Vec<OsString>) -> Exit {
 
     let config = store_config(&options, store);
     let running = Cell::new(None);
-    let code = run::until_signal(&config, |moment| match moment {
+    let code = run::until_signal(&config, None, |moment| match moment {
         Moment::Ready => {
             let backup = (!options.no_backup).then(|| Settings::of(&options)?.start());
             if let Some(Err(error)) = &backup {
