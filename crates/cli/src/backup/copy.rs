@@ -81,9 +81,7 @@ impl CopyArchive {
         let origin = Archive::in_bucket(config, origin, &Identities::default());
         let mut copier = Copier::new(origin, replica.clone(), options);
 
-        let progress = Progress::new("copy", self.output);
-        let copied = copier.copy(&progress.reporter()).await;
-        progress.finish();
+        let copied = copier.copy(&Progress::new("copy", self.output).scoped()).await;
         match copied {
             Err(error) if is_bucket_missing(&error, &replica).await => {
                 Err(explain_missing_bucket(&target.url, &replica.server()).caused_by(error)).or_refuse(self.output)

@@ -77,18 +77,15 @@ pub(super) struct Drill {
 impl Drill {
     pub(super) async fn run(self) -> Exit {
         let (archive, request) = self.open().or_refuse(self.output)?;
-        let progress = Progress::new("drill", self.output);
-        let reporter = progress.reporter();
         // its child processes end when it is dropped
         let drilled = async {
+            let reporter = Progress::new("drill", self.output).scoped();
             tokio::select! {
                 () = stop_signal()? => Err(invalid("the drill was interrupted").advise("run the same command again")),
                 drilled = drill::drill(&archive, &request, &reporter) => drilled,
             }
         };
-        let drilled = drilled.await;
-        progress.finish();
-        let report = drilled.or_refuse(self.output)?;
+        let report = drilled.await.or_refuse(self.output)?;
         let recorded = if self.no_record { Ok(()) } else { drill::record(&archive, &report).await };
         let not_recorded = recorded.err().map(|error| error.to_string());
 

@@ -112,9 +112,7 @@ impl Undo {
         prepared.check_keys().and_then(|()| self.confirm()).map_err(refuse)?;
 
         let changed_before = count_changed_later(&prepared.plan().rows);
-        let progress = Progress::status(self.output);
-        let undone = prepared.run(&progress.reporter()).await;
-        progress.finish();
+        let undone = prepared.run(&Progress::status(self.output).scoped()).await;
         let report = undone.map_err(|error| match error.kind {
             ErrorKind::Unverified => self.report_error(&error, FAILED),
             _ => refuse(error),
@@ -145,10 +143,7 @@ impl Undo {
             key_map: self.new_keys.clone(),
             renderer: renderer(Operation::Undo),
         };
-        let progress = Progress::status(self.output);
-        let prepared = prepare(config, archive, request, &progress.reporter()).await;
-        progress.finish();
-        prepared
+        prepare(config, archive, request, &Progress::status(self.output).scoped()).await
     }
 
     fn print_plan(&self, prepared: &PreparedUndo) {

@@ -32,11 +32,7 @@ pub(super) struct Usage {
 impl Usage {
     pub(super) async fn run(self) -> Result<i32> {
         let config = self.settings.with_optional_archive()?;
-        let progress = Progress::status(self.output);
-        let report = live::usage(&config, &progress.reporter()).await;
-        progress.finish();
-
-        let report = report?;
+        let report = live::usage(&config, &Progress::status(self.output).scoped()).await?;
         self.output.print(&report, &self.text(&report));
         Ok(if report.warnings.is_empty() { DONE } else { FAILED })
     }

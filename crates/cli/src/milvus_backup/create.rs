@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::{Context, DONE, FAILED, list};
 use crate::output::out;
-use crate::progress::{Output, Progress, json};
+use crate::progress::{Output, json};
 
 /// The ways of milvus-backup to get rows into the bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -139,10 +139,7 @@ impl Create {
             return planned(context, &options).await;
         }
         let clients = Clients::open(&context.settings).await?;
-        let progress = Progress::new("create", context.output);
-        let created = create::create(&clients, &context.settings, &options, &progress.reporter()).await;
-        progress.finish();
-        let created = created?;
+        let created = create::create(&clients, &context.settings, &options, &context.progress("create")).await?;
         finished(context, &created);
         Ok(if created.failed.is_empty() { DONE } else { FAILED })
     }

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::{Context, DONE, Delete};
 use crate::output::out;
-use crate::progress::{Output, Progress, json};
+use crate::progress::{Output, json};
 
 /// Maximum number of names that `delete --dry-run` prints; the rest is counted.
 const SHOWN: usize = 20;
@@ -129,10 +129,7 @@ pub(super) async fn delete(context: &Context, delete: &Delete) -> Result<i32, Er
         }
         return Ok(DONE);
     }
-    let progress = Progress::new("delete", context.output);
-    let deleted = store.delete(&keys, &progress.reporter()).await;
-    progress.finish();
-    deleted?;
+    store.delete(&keys, &context.progress("delete")).await?;
     match context.output {
         Output::Json => json(&json!({ "event": "deleted", "name": name.as_str(), "objects": keys.len() })),
         Output::Text => context.print_result(

@@ -24,7 +24,7 @@ use serde_json::json;
 
 use crate::Exit;
 use crate::output::out;
-use crate::progress::{Output, Progress};
+use crate::progress::{Output, Progress, ScopedReporter};
 
 /// Success.
 const DONE: i32 = 0;
@@ -202,6 +202,11 @@ fn configuration(arguments: &Arguments) -> Result<Read, Error> {
 }
 
 impl Context {
+    /// Shows the progress of one step.
+    fn progress(&self, verb: &'static str) -> ScopedReporter {
+        Progress::new(verb, self.output).scoped()
+    }
+
     async fn check(&self, check: &Check) -> Result<i32, Error> {
         if check.what.as_deref() == Some("config") {
             eprintln!("Warning: `check config` is now `config show`");
@@ -244,13 +249,11 @@ impl Context {
     async fn verify(&self, verify: &Verify) -> Result<i32, Error> {
         let name = list::name(&verify.one.name)?;
         let store = Store::open(&self.settings)?;
-        let progress = Progress::new("verify", self.output);
         let found = match verify.record {
-            true => verify::record(&store, &name, &progress.reporter()).await,
-            false => verify::verify(&store, &name, !verify.quick, &progress.reporter()).await,
+            true => verify::record(&store, &name, &self.progress("verify")).await?,
+            false => verify::verify(&store, &name, !verify.quick, &self.progress("verify")).await?,
         };
-        progress.finish();
-        let found = found?;
+
         match self.output {
             Output::Json => crate::progress::json(&json!({
                 "event": "verified", "name": name.as_str(), "objects": found.objects, "bytes": found.bytes,

@@ -15,7 +15,7 @@ use super::create::filter;
 use super::restore::ends;
 use super::{Context, DONE, FAILED, list};
 use crate::output::out;
-use crate::progress::{Output, Progress, json};
+use crate::progress::{Output, json};
 
 /// Prefix of environment variables for the target; all others are for the source.
 const OF_TARGET: &str = "TO_";
@@ -90,10 +90,7 @@ impl Move {
             planned(context.output, &copy::plan(from, &to, &options).await?);
             return Ok(DONE);
         }
-        let progress = Progress::new("move", context.output);
-        let moved = copy::run(from, &to, &options, &progress.reporter()).await;
-        progress.finish();
-        let moved = moved?;
+        let moved = copy::run(from, &to, &options, &context.progress("move")).await?;
         finished(context.output, &moved);
         Ok(if moved.is_whole() { DONE } else { FAILED })
     }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::create::filter;
 use super::{Context, DONE, FAILED, list};
 use crate::output::out;
-use crate::progress::{Output, Progress, json};
+use crate::progress::{Output, json};
 
 #[derive(clap::Args)]
 pub(super) struct Restore {
@@ -97,10 +97,8 @@ impl Restore {
             planned(context.output, &items);
             return Ok(DONE);
         }
-        let progress = Progress::new("restore", context.output);
-        let restored = restore::restore(&clients, &context.settings, &name, &options, &progress.reporter()).await;
-        progress.finish();
-        let restored = restored?;
+        let restored =
+            restore::restore(&clients, &context.settings, &name, &options, &context.progress("restore")).await?;
         finished(context, &restored, self.rebuild_index);
         Ok(if restored.failed.is_empty() { DONE } else { FAILED })
     }

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use super::{Context, DONE};
 use crate::output::out;
-use crate::progress::{Output, Progress, json};
+use crate::progress::{Output, json};
 
 /// Maximum length of a key in a table.
 const KEY_SHOWN: usize = 24;
@@ -112,10 +112,7 @@ impl Salvage {
 }
 
 async fn look(context: &Context, source: &Source, pick: Pick) -> Result<Vec<FoundCollection>, Error> {
-    let progress = Progress::new("salvage", context.output);
-    let found = salvage::look(source, &pick, &progress.reporter()).await;
-    progress.finish();
-    let found = found?;
+    let found = salvage::look(source, &pick, &context.progress("salvage")).await?;
     if found.is_empty() {
         let what = match pick.collection {
             Some(id) => format!("no binlogs of collection {id} found in {source}"),
@@ -180,10 +177,7 @@ impl Restore {
 
     async fn run(&self, context: &Context, source: &Source, memory: Option<u64>) -> Result<i32, Error> {
         let wanted = self.wanted(memory)?;
-        let progress = Progress::new("salvage", context.output);
-        let planned = salvage::plan(source, &context.settings, &wanted, &progress.reporter()).await;
-        progress.finish();
-        let plan = planned?;
+        let plan = salvage::plan(source, &context.settings, &wanted, &context.progress("salvage")).await?;
         if self.dry_run {
             planned_page(context.output, &plan, &wanted);
             return Ok(DONE);
@@ -204,11 +198,10 @@ impl Restore {
             );
         }
         let clients = Clients::open(&context.settings).await?;
-        let progress = Progress::new("salvage", context.output);
-        let done =
-            salvage::restore_collection(&clients, &context.settings, source, &wanted, plan, &progress.reporter()).await;
-        progress.finish();
-        let done = done?;
+        let progress = context.progress("salvage");
+        let done = salvage::restore_collection(&clients, &context.settings, source, &wanted, plan, &progress).await?;
+        drop(progress);
+
         match context.output {
             Output::Json => json(&json!({
                 "event": "salvaged", "name": wanted.name.to_string(), "rows": done.rows, "imports": done.imports,

@@ -8,7 +8,7 @@ use serde_json::json;
 use super::restore::Restore;
 use super::{Context, DONE, list};
 use crate::output::out;
-use crate::progress::{Output, Progress, json};
+use crate::progress::{Output, json};
 
 #[derive(clap::Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
@@ -61,16 +61,17 @@ impl Secondary {
             planned(context.output, &secondary::plan(&clients, &context.settings, &name, &options).await?);
             return Ok(DONE);
         }
-        let progress = Progress::new("restore", context.output);
+
         let stop = async {
             // If the signal handler cannot be installed, Ctrl-C ends the process immediately.
             if tokio::signal::ctrl_c().await.is_err() {
                 std::future::pending::<()>().await;
             }
         };
-        let filled = secondary::restore(&clients, &context.settings, &name, &options, &progress.reporter(), stop).await;
-        progress.finish();
-        finished(context.output, &filled?);
+        let settings = &context.settings;
+        let filled =
+            secondary::restore(&clients, settings, &name, &options, &context.progress("restore"), stop).await?;
+        finished(context.output, &filled);
         Ok(DONE)
     }
 }

@@ -53,6 +53,23 @@ pub(crate) struct Progress {
     last_step: Mutex<String>,
 }
 
+/// A reporter for one step. Its bar is removed when it is dropped, also if the work has kept a clone.
+pub(crate) struct ScopedReporter(Arc<Progress>, Reporter);
+
+impl std::ops::Deref for ScopedReporter {
+    type Target = Reporter;
+
+    fn deref(&self) -> &Reporter {
+        &self.1
+    }
+}
+
+impl Drop for ScopedReporter {
+    fn drop(&mut self) {
+        self.0.finish();
+    }
+}
+
 enum Display {
     Terminal(ProgressBar),
     Lines,
@@ -123,6 +140,11 @@ impl Progress {
         throttling::show_in(self);
         let progress = self.clone();
         Reporter::new(move |event| progress.show(event))
+    }
+
+    /// The same, as a temporary: the bar is removed at the end of the statement.
+    pub(crate) fn scoped(self: &Arc<Self>) -> ScopedReporter {
+        ScopedReporter(self.clone(), self.reporter())
     }
 
     /// Shows an event.

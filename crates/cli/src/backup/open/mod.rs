@@ -136,13 +136,11 @@ impl Open {
     }
 
     async fn create(&self, config: &Config, archive: &Archive, directory: &OpenedDirectory) -> Result<()> {
-        let progress = Progress::new("open", self.output);
-        let reporter = progress.reporter();
+        let reporter = Progress::new("open", self.output).scoped();
         let prepared = self.request(config).prepare(archive, directory, &reporter).await?;
         let report = prepared.write(directory, &reporter).await?;
         report.warnings.lines().into_iter().for_each(|warning| reporter.warn(warning));
         report.not_restored.lines().iter().for_each(|what| reporter.info(format!("Not included: {what}")));
-        progress.finish();
         Ok(())
     }
 

@@ -97,10 +97,9 @@ impl Recover {
         }
         self.confirm()?;
 
-        let (progress, label) =
-            (Progress::new("recover", self.output), format!("before-recover-{}", UnixMillis::now().seconds()));
-        let healed = recovery::heal_bucket(config, &archive.identities, &label, &progress.reporter()).await;
-        progress.finish();
+        let label = format!("before-recover-{}", UnixMillis::now().seconds());
+        let keys = &archive.identities;
+        let healed = recovery::heal_bucket(config, keys, &label, &Progress::new("recover", self.output).scoped()).await;
         let (report, _) = match healed {
             Ok(healed) => healed,
             Err(error) => return Ok(crate::backup::print_error(self.output, &error, FAILED)),
