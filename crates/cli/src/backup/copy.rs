@@ -15,8 +15,7 @@ use serde_json::json;
 use super::protection::quote;
 use super::settings::{Settings, other_bucket};
 use super::{DONE, Exit, FAILED, OrExit, Output, conclude, invalid, protection};
-use crate::output::out;
-use crate::progress::{self, Progress};
+use crate::progress::Progress;
 
 /// Files that could not be copied and that the text names.
 const SHOWN: usize = 20;
@@ -100,13 +99,10 @@ impl CopyArchive {
         let damaged = catalog.damaged().count() as u64;
         let is_ok = damaged == 0 && report.unusable.is_empty();
 
-        if self.output == Output::Json {
-            progress::json(&json!({
-                "event": "copied", "ok": is_ok, "replica": replica, "copied": report,
-                "damaged_files": damaged, "protection": protection::machine(&verdict, UnixMillis::now()),
-            }));
-            return if is_ok { DONE } else { FAILED };
-        }
+        let event = json!({
+            "event": "copied", "ok": is_ok, "replica": replica, "copied": report,
+            "damaged_files": damaged, "protection": protection::machine(&verdict, UnixMillis::now()),
+        });
 
         let files = plural(report.files, "file");
         let mut page = format!("Copied {files} ({}) to the replica in {replica}.\n", byte_size(report.bytes));
@@ -138,7 +134,7 @@ impl CopyArchive {
                 )
             }));
         }
-        out(&page);
+        self.output.print(&event, &page);
         if is_ok { DONE } else { FAILED }
     }
 }

@@ -78,10 +78,7 @@ async fn plan_and_run(
 
     let plan = prepared.plan();
     let Some(confirm) = confirm else {
-        match output {
-            Output::Json => progress::json(&json!({"event": "plan", "plan": plan})),
-            Output::Text => out(&format!("{}\nNothing was written.\n", describe(plan))),
-        }
+        output.print(&json!({"event": "plan", "plan": plan}), &format!("{}\nNothing was written.\n", describe(plan)));
         return Ok(DONE);
     };
     let last_checks = async {

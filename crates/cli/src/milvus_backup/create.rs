@@ -9,8 +9,6 @@ use eyrie_text::{byte_size, plural, plural_range};
 use serde_json::json;
 
 use super::{Context, DONE, FAILED, list};
-use crate::output::out;
-use crate::progress::{Output, json};
 
 /// The ways of milvus-backup to get rows into the bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -171,24 +169,17 @@ pub(super) fn filter(
 async fn planned(context: &Context, options: &Options) -> Result<i32, Error> {
     let milvus = Milvus::connect(&context.settings.milvus).await?;
     let plan = create::plan(&milvus, options).await?;
-    match context.output {
-        Output::Json => {
-            let collections: Vec<_> =
-                plan.collections.iter().map(|(name, rows)| json!({ "name": name.to_string(), "rows": rows })).collect();
-            json(&json!({ "event": "plan", "name": plan.name.as_str(), "collections": collections }));
-        }
-        Output::Text => {
-            let mut page =
-                format!("{} would contain {}:\n", plan.name, plural(plan.collections.len() as u64, "collection"));
-            for (name, rows) in &plan.collections {
-                page += &match rows {
-                    Some(rows) => format!("  {name}  {rows} rows in the bucket now, including deleted rows\n"),
-                    None => format!("  {name}\n"),
-                };
-            }
-            out(&page);
-        }
+    let rows = plan.collections.iter().map(|(name, rows)| json!({ "name": name.to_string(), "rows": rows }));
+    let event = json!({ "event": "plan", "name": plan.name.as_str(), "collections": rows.collect::<Vec<_>>() });
+
+    let mut page = format!("{} would contain {}:\n", plan.name, plural(plan.collections.len() as u64, "collection"));
+    for (name, rows) in &plan.collections {
+        page += &match rows {
+            Some(rows) => format!("  {name}  {rows} rows in the bucket now, including deleted rows\n"),
+            None => format!("  {name}\n"),
+        };
     }
+    context.output.print(&event, &page);
     Ok(DONE)
 }
 
@@ -198,40 +189,35 @@ fn finished(context: &Context, created: &Created) {
     let rows: i64 = info.collection_backups.iter().map(|collection| collection.rows()).sum();
     let (objects, bytes) = created.copied;
     let rows_min = info.collection_backups.iter().map(|collection| *bound_live_rows(collection).start()).sum();
-    match context.output {
-        Output::Json => json(&json!({
-            "event": "created", "name": created.name.as_str(), "id": info.id, "size": info.size,
-            "collections": info.collection_backups.len(), "rows": (!is_export).then_some(rows), "objects_copied": objects,
-            "bytes_copied": bytes, "objects_kept": created.kept, "objects_held": created.held, "failed": created.failed,
-        })),
-        Output::Text => {
-            let what = match is_export {
-                true => "exported by Milvus with their indexes".to_owned(),
-                false => plural_range(&(rows_min..=rows.unsigned_abs()), "row"),
-            };
-            let mut page = format!(
-                "Created backup {}: {}, {what}, {}; {} copied",
-                created.name,
-                plural(info.collection_backups.len() as u64, "collection"),
-                byte_size(info.size),
-                plural(objects, "object"),
-            );
-            if created.kept > 0 {
-                page += &format!(", {} already present", created.kept);
-            }
-            if created.held > 0 {
-                page += &format!(", {} referenced in an earlier backup", created.held);
-            }
-            page.push('\n');
-            for failed in &created.failed {
-                page += &format!("MISSING {}.{}: {}\n", failed.database, failed.name, failed.why);
-            }
-            page += &format!(
-                "To restore the backup under new names: restore -n {} -s _restored --rebuild_index\n",
-                created.name
-            );
-            let success = format!("create backup success\n{}", context.write_duration());
-            context.print_result(&page, if created.failed.is_empty() { &success } else { "" });
-        }
+    let event = json!({
+        "event": "created", "name": created.name.as_str(), "id": info.id, "size": info.size,
+        "collections": info.collection_backups.len(), "rows": (!is_export).then_some(rows), "objects_copied": objects,
+        "bytes_copied": bytes, "objects_kept": created.kept, "objects_held": created.held, "failed": created.failed,
+    });
+
+    let what = match is_export {
+        true => "exported by Milvus with their indexes".to_owned(),
+        false => plural_range(&(rows_min..=rows.unsigned_abs()), "row"),
+    };
+    let mut page = format!(
+        "Created backup {}: {}, {what}, {}; {} copied",
+        created.name,
+        plural(info.collection_backups.len() as u64, "collection"),
+        byte_size(info.size),
+        plural(objects, "object"),
+    );
+    if created.kept > 0 {
+        page += &format!(", {} already present", created.kept);
     }
+    if created.held > 0 {
+        page += &format!(", {} referenced in an earlier backup", created.held);
+    }
+    page.push('\n');
+    for failed in &created.failed {
+        page += &format!("MISSING {}.{}: {}\n", failed.database, failed.name, failed.why);
+    }
+    page +=
+        &format!("To restore the backup under new names: restore -n {} -s _restored --rebuild_index\n", created.name);
+    let success = format!("create backup success\n{}", context.write_duration());
+    context.print_result(&event, &page, if created.failed.is_empty() { &success } else { "" });
 }

@@ -22,11 +22,7 @@ pub(super) async fn list(context: &Context) -> Result<i32, Error> {
     let store = Store::open(&context.settings)?;
     let listed = store.list().await?;
     match context.output {
-        Output::Json => {
-            for one in &listed {
-                json(&machine(one));
-            }
-        }
+        Output::Json => listed.iter().for_each(|one| json(&machine(one))),
         Output::Text if context.serves_scripts => super::scripts::print_names(&listed),
         Output::Text if listed.is_empty() => out(&format!("No backups in {}.\n", store.bucket())),
         Output::Text => out(&page(&listed)),
@@ -53,10 +49,7 @@ pub(crate) fn page(listed: &[Listed]) -> String {
     let width = listed.iter().map(|one| one.name.as_str().len()).max().unwrap_or_default();
     let mut page = String::new();
     for one in listed {
-        let size = match &one.info {
-            Some(info) => byte_size(info.size),
-            None => "-".into(),
-        };
+        let size = one.info.as_ref().map_or("-".into(), |info| byte_size(info.size));
         let version = one.info.as_ref().map(|info| info.milvus_version.clone()).unwrap_or_default();
         let more = match &one.state {
             State::Whole => String::new(),
@@ -117,25 +110,17 @@ pub(super) async fn delete(context: &Context, delete: &Delete) -> Result<i32, Er
     let store = Store::open(&context.settings)?;
     let keys = store.plan_delete(&name).await?;
     if delete.dry_run {
-        match context.output {
-            Output::Json => json(&json!({ "event": "plan", "name": name.as_str(), "objects": keys })),
-            Output::Text => {
-                let mut page: String = keys.iter().take(SHOWN).map(|key| format!("would delete {key}\n")).collect();
-                if keys.len() > SHOWN {
-                    page += &format!("... and {} more\n", keys.len() - SHOWN);
-                }
-                out(&page);
-            }
+        let mut page: String = keys.iter().take(SHOWN).map(|key| format!("would delete {key}\n")).collect();
+        if keys.len() > SHOWN {
+            page += &format!("... and {} more\n", keys.len() - SHOWN);
         }
+        context.output.print(&json!({ "event": "plan", "name": name.as_str(), "objects": keys }), &page);
         return Ok(DONE);
     }
+
     store.delete(&keys, &context.progress("delete")).await?;
-    match context.output {
-        Output::Json => json(&json!({ "event": "deleted", "name": name.as_str(), "objects": keys.len() })),
-        Output::Text => context.print_result(
-            &format!("{name} deleted: {}\n", plural(keys.len() as u64, "object")),
-            "delete backup done\n",
-        ),
-    }
+    let event = json!({ "event": "deleted", "name": name.as_str(), "objects": keys.len() });
+    let text = format!("{name} deleted: {}\n", plural(keys.len() as u64, "object"));
+    context.print_result(&event, &text, "delete backup done\n");
     Ok(DONE)
 }

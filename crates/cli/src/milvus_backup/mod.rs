@@ -23,7 +23,7 @@ use eyrie_text::plural;
 use serde_json::json;
 
 use crate::Exit;
-use crate::output::out;
+
 use crate::progress::{Output, Progress, ScopedReporter};
 
 /// Success.
@@ -212,37 +212,35 @@ impl Context {
             eprintln!("Warning: `check config` is now `config show`");
         }
         let seen = check::check(&self.settings).await?;
-        match self.output {
-            Output::Json => crate::progress::json(&json!({
-                "event": "checked", "milvus": seen.milvus, "storage": seen.storage,
-                "storage_is_empty": seen.storage_is_empty, "objects_below": seen.objects_below, "backup": seen.backup, "server_side_copy": seen.server_side, "left_by_restores": seen.left,
-            })),
-            Output::Text => {
-                let roots: Vec<String> = seen.objects_below.iter().map(|root| format!("`{root}`")).collect();
-                let empty = match (seen.storage_is_empty, &roots[..]) {
-                    (true, []) => "  (empty: check the bucket name and rootPath)".to_owned(),
-                    (false, []) => String::new(),
-                    (_, roots) => format!(
-                        "  (no Milvus objects here, but below {}: correct milvus.storage.rootPath, or minio.rootPath \
+        let event = json!({
+            "event": "checked", "milvus": seen.milvus, "storage": seen.storage,
+            "storage_is_empty": seen.storage_is_empty, "objects_below": seen.objects_below, "backup": seen.backup,
+            "server_side_copy": seen.server_side, "left_by_restores": seen.left,
+        });
+
+        let roots: Vec<String> = seen.objects_below.iter().map(|root| format!("`{root}`")).collect();
+        let empty = match (seen.storage_is_empty, &roots[..]) {
+            (true, []) => "  (empty: check the bucket name and rootPath)".to_owned(),
+            (false, []) => String::new(),
+            (_, roots) => format!(
+                "  (no Milvus objects here, but below {}: correct milvus.storage.rootPath, or minio.rootPath \
                          in a version 1 configuration)",
-                        roots.join(", ")
-                    ),
-                };
-                let copies = if seen.server_side { "server-side" } else { "through this program" };
-                let mut page = format!(
-                    "Milvus    {}\nStorage   {}{empty}\nBackups   {}  (written, copied, read and deleted)\nCopies    {copies}\n",
-                    seen.milvus, seen.storage, seen.backup
-                );
-                for folder in &seen.left {
-                    page += &format!(
-                        "Left      {folder} in Milvus's storage: temporary copies of an active or interrupted restore; running the same \
+                roots.join(", ")
+            ),
+        };
+        let copies = if seen.server_side { "server-side" } else { "through this program" };
+        let mut page = format!(
+            "Milvus    {}\nStorage   {}{empty}\nBackups   {}  (written, copied, read and deleted)\nCopies    {copies}\n",
+            seen.milvus, seen.storage, seen.backup
+        );
+        for folder in &seen.left {
+            page += &format!(
+                "Left      {folder} in Milvus's storage: temporary copies of an active or interrupted restore; running the same \
                          restore again deletes them. If no restore is active, they can be deleted manually\n"
-                    );
-                }
-                let verdict = if empty.is_empty() { "Success!" } else { "!!! Milvus root path is empty !!! " };
-                self.print_result(&page, &format!("\nMilvus version: {}\n\n{verdict}\n", seen.version));
-            }
+            );
         }
+        let verdict = if empty.is_empty() { "Success!" } else { "!!! Milvus root path is empty !!! " };
+        self.print_result(&event, &page, &format!("\nMilvus version: {}\n\n{verdict}\n", seen.version));
         Ok(DONE)
     }
 
@@ -254,36 +252,26 @@ impl Context {
             false => verify::verify(&store, &name, !verify.quick, &self.progress("verify")).await?,
         };
 
-        match self.output {
-            Output::Json => crate::progress::json(&json!({
-                "event": "verified", "name": name.as_str(), "objects": found.objects, "bytes": found.bytes,
-                "hashed": found.hashed, "recorded": found.recorded, "faults": found.faults, "lengths_only": found.lengths_only,
-                "unopened": found.unopened,
-            })),
-            Output::Text => {
-                let mut page = String::new();
-                for fault in &found.faults {
-                    page += &format!("DAMAGE: {fault}\n");
-                }
-                let how = match (found.lengths_only, found.hashed) {
-                    (true, _) => "by length only: the program that wrote the backup recorded no checksums".to_owned(),
-                    (false, hashed) => format!("{hashed} of them by content"),
-                };
-                let how = match found.recorded {
-                    0 => how,
-                    recorded => format!("{how}; recorded {}", plural(recorded, "checksum")),
-                };
-                let verdict = if found.faults.is_empty() { "intact" } else { "DAMAGED" };
-                let how = match found.unopened {
-                    true => format!(
-                        "{how}; the backup is encrypted, and without --identity its contents were not decrypted"
-                    ),
-                    false => how,
-                };
-                page += &format!("{name} is {verdict}: checked {}, {how}.\n", plural(found.objects, "object"));
-                out(&page);
-            }
+        let event = json!({
+            "event": "verified", "name": name.as_str(), "objects": found.objects, "bytes": found.bytes,
+            "hashed": found.hashed, "recorded": found.recorded, "faults": found.faults, "lengths_only": found.lengths_only,
+            "unopened": found.unopened,
+        });
+
+        let mut how = match found.lengths_only {
+            true => "by length only: the program that wrote the backup recorded no checksums".to_owned(),
+            false => format!("{} of them by content", found.hashed),
+        };
+        if found.recorded > 0 {
+            how += &format!("; recorded {}", plural(found.recorded, "checksum"));
         }
+        if found.unopened {
+            how += "; the backup is encrypted, and without --identity its contents were not decrypted";
+        }
+        let verdict = if found.faults.is_empty() { "intact" } else { "DAMAGED" };
+        let mut page: String = found.faults.iter().map(|fault| format!("DAMAGE: {fault}\n")).collect();
+        page += &format!("{name} is {verdict}: checked {}, {how}.\n", plural(found.objects, "object"));
+        self.output.print(&event, &page);
         Ok(if found.faults.is_empty() { DONE } else { FAILED })
     }
 }

@@ -14,8 +14,7 @@ use serde_json::json;
 use super::create::filter;
 use super::restore::ends;
 use super::{Context, DONE, FAILED, list};
-use crate::output::out;
-use crate::progress::{Output, json};
+use crate::progress::Output;
 
 /// Prefix of environment variables for the target; all others are for the source.
 const OF_TARGET: &str = "TO_";
@@ -126,71 +125,60 @@ impl Move {
 
 fn planned(output: Output, plan: &MovePlan) {
     let state = plan.state.as_ref().map(State::word);
-    match output {
-        Output::Json => {
-            let all: Vec<_> = plan
-                .collections
-                .iter()
-                .map(|(old, new, rows)| json!({ "source": old.to_string(), "target": new.to_string(), "rows": rows }))
-                .collect();
-            json(&json!({ "event": "plan", "name": plan.name.as_str(), "backup": state, "collections": all }));
+    let all: Vec<_> = plan
+        .collections
+        .iter()
+        .map(|(old, new, rows)| json!({ "source": old.to_string(), "target": new.to_string(), "rows": rows }))
+        .collect();
+    let event = json!({ "event": "plan", "name": plan.name.as_str(), "backup": state, "collections": all });
+
+    let mut page = match state {
+        None => format!("would create the backup {} in the target's backup storage, and copy:\n", plan.name),
+        Some(state) => {
+            format!("the backup {} of an earlier run is {state}; would continue, and copy:\n", plan.name)
         }
-        Output::Text => {
-            let mut page = match state {
-                None => format!("would create the backup {} in the target's backup storage, and copy:\n", plan.name),
-                Some(state) => {
-                    format!("the backup {} of an earlier run is {state}; would continue, and copy:\n", plan.name)
-                }
-            };
-            for (old, new, rows) in &plan.collections {
-                let rows = rows.map_or(String::new(), |rows| format!("  {rows} rows in the bucket now"));
-                page += &format!("  {old} to {new}{rows}\n");
-            }
-            out(&page);
-        }
+    };
+    for (old, new, rows) in &plan.collections {
+        let rows = rows.map_or(String::new(), |rows| format!("  {rows} rows in the bucket now"));
+        page += &format!("  {old} to {new}{rows}\n");
     }
+    output.print(&event, &page);
 }
 
 fn finished(output: Output, moved: &Moved) {
     let restored = &moved.restored;
-    match output {
-        Output::Json => {
-            let compared = |one: &Compared| {
-                json!({
-                    "source": one.source.to_string(), "target": one.target.to_string(),
-                    "source_rows": one.source_rows.map(|(_, after)| after),
-                    "source_rows_before": one.source_rows.map(|(before, _)| before),
-                    "target_rows": one.target_rows, "differs": one.differs(),
-                })
-            };
-            let (done, failed) = ends(restored);
-            json(&json!({
-                "event": "moved", "name": moved.name.as_str(), "done": done, "failed": failed, "missing": moved.missing,
-                "compared": moved.compared.iter().map(compared).collect::<Vec<_>>(), "backup_kept": moved.kept,
-                "bytes_copied": moved.created.as_ref().map(|created| created.copied.1),
-            }));
-        }
-        Output::Text => {
-            let mut page = String::new();
-            for (name, rows) in &restored.done {
-                let compared = moved.compared.iter().find(|one| one.target == *name);
-                page +=
-                    &format!("{name} copied: {}{}\n", plural(*rows, "row"), compared.map(verdict).unwrap_or_default());
-            }
-            for (name, why) in &restored.failed {
-                page += &format!("{name} NOT copied: {}\n", why.line());
-            }
-            for one in &moved.missing {
-                page += &format!("NOT COPIED: {one}\n");
-            }
-            if moved.kept && !moved.is_whole() {
-                page += "The source was not changed. Run the same command again to copy the rest.\n";
-            } else if moved.kept {
-                page += &format!("The backup {} is kept in the target's backup storage.\n", moved.name);
-            }
-            out(&page);
-        }
+    let compared = |one: &Compared| {
+        json!({
+            "source": one.source.to_string(), "target": one.target.to_string(),
+            "source_rows": one.source_rows.map(|(_, after)| after),
+            "source_rows_before": one.source_rows.map(|(before, _)| before),
+            "target_rows": one.target_rows, "differs": one.differs(),
+        })
+    };
+    let (done, failed) = ends(restored);
+    let event = json!({
+        "event": "moved", "name": moved.name.as_str(), "done": done, "failed": failed, "missing": moved.missing,
+        "compared": moved.compared.iter().map(compared).collect::<Vec<_>>(), "backup_kept": moved.kept,
+        "bytes_copied": moved.created.as_ref().map(|created| created.copied.1),
+    });
+
+    let mut page = String::new();
+    for (name, rows) in &restored.done {
+        let compared = moved.compared.iter().find(|one| one.target == *name);
+        page += &format!("{name} copied: {}{}\n", plural(*rows, "row"), compared.map(verdict).unwrap_or_default());
     }
+    for (name, why) in &restored.failed {
+        page += &format!("{name} NOT copied: {}\n", why.line());
+    }
+    for one in &moved.missing {
+        page += &format!("NOT COPIED: {one}\n");
+    }
+    if moved.kept && !moved.is_whole() {
+        page += "The source was not changed. Run the same command again to copy the rest.\n";
+    } else if moved.kept {
+        page += &format!("The backup {} is kept in the target's backup storage.\n", moved.name);
+    }
+    output.print(&event, &page);
 }
 
 /// Describes the result of comparing both sides.

@@ -8,8 +8,7 @@ use serde_json::{Value, json};
 
 use super::create::filter;
 use super::{Context, DONE, FAILED, list};
-use crate::output::out;
-use crate::progress::{Output, json};
+use crate::progress::Output;
 
 #[derive(clap::Args)]
 pub(super) struct Restore {
@@ -105,45 +104,36 @@ impl Restore {
 }
 
 fn planned(output: Output, items: &[Item]) {
-    let rows = |item: &Item| item.collection.rows();
-    match output {
-        Output::Json => {
-            let items: Vec<_> = items
-                .iter()
-                .map(|item| {
-                    json!({
-                        "source": item.source.to_string(), "target": item.target.to_string(),
-                        "action": format!("{:?}", item.action), "rows": rows(item), "bytes": item.collection.size,
-                        "segments": item.collection.segments().count(),
-                    })
-                })
-                .collect();
-            json(&json!({ "event": "plan", "collections": items }));
-        }
-        Output::Text => {
-            let mut page = String::new();
-            for item in items {
-                let action = match item.action {
-                    Action::Create => "create",
-                    Action::DropAndCreate => "restore and verify, then DROP the existing",
-                    Action::Fill => "add rows to",
-                    Action::GoOn => "continue with",
-                    Action::Keep => "keep unchanged (restored by an earlier run)",
-                };
-                let what = match &item.collection.snapshot_backup {
-                    Some(_) => "exported by Milvus".to_owned(),
-                    None => format!(
-                        "{}, {}",
-                        plural_range(&bound_live_rows(&item.collection), "row"),
-                        plural(item.collection.segments().count() as u64, "segment")
-                    ),
-                };
-                let size = byte_size(item.collection.size);
-                page += &format!("would {action} {} from {}: {what}, {size}\n", item.target, item.source);
-            }
-            out(&page);
-        }
+    let describe = |item: &Item| {
+        json!({
+            "source": item.source.to_string(), "target": item.target.to_string(),
+            "action": format!("{:?}", item.action), "rows": item.collection.rows(), "bytes": item.collection.size,
+            "segments": item.collection.segments().count(),
+        })
+    };
+    let event = json!({ "event": "plan", "collections": items.iter().map(describe).collect::<Vec<_>>() });
+
+    let mut page = String::new();
+    for item in items {
+        let action = match item.action {
+            Action::Create => "create",
+            Action::DropAndCreate => "restore and verify, then DROP the existing",
+            Action::Fill => "add rows to",
+            Action::GoOn => "continue with",
+            Action::Keep => "keep unchanged (restored by an earlier run)",
+        };
+        let what = match &item.collection.snapshot_backup {
+            Some(_) => "exported by Milvus".to_owned(),
+            None => format!(
+                "{}, {}",
+                plural_range(&bound_live_rows(&item.collection), "row"),
+                plural(item.collection.segments().count() as u64, "segment")
+            ),
+        };
+        let size = byte_size(item.collection.size);
+        page += &format!("would {action} {} from {}: {what}, {size}\n", item.target, item.source);
     }
+    output.print(&event, &page);
 }
 
 /// What was done and what failed, as JSON.
@@ -154,26 +144,20 @@ pub(super) fn ends(restored: &Restored) -> (Vec<Value>, Vec<Value>) {
 }
 
 fn finished(context: &Context, restored: &Restored, indexed: bool) {
-    match context.output {
-        Output::Json => {
-            let (done, failed) = ends(restored);
-            json(&json!({ "event": "restored", "done": done, "failed": failed }));
-        }
-        Output::Text => {
-            let mut page = String::new();
-            for (name, rows) in &restored.done {
-                page += &format!("{name} restored: {}, counted by Milvus\n", plural(*rows, "row"));
-            }
-            for (name, why) in &restored.failed {
-                let state = if why.kind == ErrorKind::Unfinished { "NOT ready" } else { "NOT restored" };
-                page += &format!("{name} {state}: {}\n", why.line());
-            }
-            if !indexed && !restored.is_export && !restored.done.is_empty() {
-                page +=
-                    "Indexes were not built (pass --rebuild_index); a collection without an index cannot be loaded.\n";
-            }
-            let success = context.write_duration();
-            context.print_result(&page, if restored.failed.is_empty() { &success } else { "" });
-        }
+    let (done, failed) = ends(restored);
+    let event = json!({ "event": "restored", "done": done, "failed": failed });
+
+    let mut page = String::new();
+    for (name, rows) in &restored.done {
+        page += &format!("{name} restored: {}, counted by Milvus\n", plural(*rows, "row"));
     }
+    for (name, why) in &restored.failed {
+        let state = if why.kind == ErrorKind::Unfinished { "NOT ready" } else { "NOT restored" };
+        page += &format!("{name} {state}: {}\n", why.line());
+    }
+    if !indexed && !restored.is_export && !restored.done.is_empty() {
+        page += "Indexes were not built (pass --rebuild_index); a collection without an index cannot be loaded.\n";
+    }
+    let success = context.write_duration();
+    context.print_result(&event, &page, if restored.failed.is_empty() { &success } else { "" });
 }

@@ -202,18 +202,15 @@ impl Restore {
         let done = salvage::restore_collection(&clients, &context.settings, source, &wanted, plan, &progress).await?;
         drop(progress);
 
-        match context.output {
-            Output::Json => json(&json!({
-                "event": "salvaged", "name": wanted.name.to_string(), "rows": done.rows, "imports": done.imports,
-            })),
-            Output::Text => out(&format!(
-                "{} restored: {} in {}, without duplicates, counted by Milvus; the stored keys match the selected \
-                 keys.\nIndexes were not built; a collection without an index cannot be loaded.\n",
-                wanted.name,
-                plural(done.rows, "row"),
-                plural(done.imports, "import")
-            )),
-        }
+        let name = wanted.name.to_string();
+        let text = format!(
+            "{name} restored: {} in {}, without duplicates, counted by Milvus; the stored keys match the selected \
+             keys.\nIndexes were not built; a collection without an index cannot be loaded.\n",
+            plural(done.rows, "row"),
+            plural(done.imports, "import")
+        );
+        let event = json!({ "event": "salvaged", "name": name, "rows": done.rows, "imports": done.imports });
+        context.output.print(&event, &text);
         Ok(DONE)
     }
 }
@@ -225,20 +222,14 @@ fn planned_page(output: Output, plan: &SalvagePlan, wanted: &Wanted) {
         ImportMethod::Copied => "as a copy".to_owned(),
         ImportMethod::Written(of) => format!("rewritten, of {of} rows in its logs"),
     };
-    if output == Output::Json {
-        let steps: Vec<_> = plan
-            .steps
-            .iter()
-            .map(|step| {
-                json!({
-                    "partition": step.partition, "segment": step.path.segment.0, "rows": step.rows, "way": way(step.way),
-                })
-            })
-            .collect();
-        let name = wanted.name.to_string();
-        json(&json!({ "event": "plan", "name": name, "rows": plan.rows(), "steps": steps, "left_out": plan.left_out }));
-        return;
-    }
+    let steps = plan.steps.iter().map(|step| {
+        json!({ "partition": step.partition, "segment": step.path.segment.0, "rows": step.rows, "way": way(step.way) })
+    });
+    let steps: Vec<Value> = steps.collect();
+    let name = wanted.name.to_string();
+    let event =
+        json!({ "event": "plan", "name": name, "rows": plan.rows(), "steps": steps, "left_out": plan.left_out });
+
     let mut page = format!("would create {} and import {} rows, without duplicates:\n", wanted.name, plan.rows());
     for step in &plan.steps {
         let (segment, rows) = (step.path.segment, step.rows);
@@ -247,7 +238,7 @@ fn planned_page(output: Output, plan: &SalvagePlan, wanted: &Wanted) {
     for line in &plan.left_out {
         page += &format!("  SKIPPED: {line}\n");
     }
-    out(&page);
+    output.print(&event, &page);
 }
 
 fn segments(ids: &[SegmentId]) -> String {
@@ -263,13 +254,12 @@ fn reason(segment: &FoundSegment) -> String {
                 segment.own - segment.alone
             )
         }
-        Verdict::Live => String::new(),
+        Verdict::Live | Verdict::NotChosen => String::new(),
         Verdict::Partly(by) => format!("{} of its rows are taken from {}", segment.alive - segment.own, segments(by)),
         Verdict::LeftBehind(by) => format!("by a compaction: all its live rows are in {}", segments(by)),
         Verdict::Emptied => "all its rows were deleted".into(),
         Verdict::Deletes => "contains only deletes, no rows".into(),
         Verdict::Damaged(why) => why.join("; "),
-        Verdict::NotChosen => String::new(),
     }
 }
 
@@ -382,8 +372,7 @@ fn table_of_segments(found: &FoundCollection) -> String {
         let keys = one.keys.as_ref().map_or("-".into(), |(a, b)| format!("{} .. {}", short(a), short(b)));
         let times = one.times.map_or("-".into(), |(a, b)| format!("{} .. {}", moment(a), moment(b)));
         let (partition, segment) = (one.path.partition.to_string(), one.path.segment.to_string());
-        let counts = [one.rows, one.alive, one.own].map(|count| count.to_string());
-        let [rows_in, alive, own] = counts;
+        let [rows_in, alive, own] = [one.rows, one.alive, one.own].map(|count| count.to_string());
         let size = byte_size(one.len);
         rows.push([partition, segment, one.verdict.word().into(), rows_in, alive, own, size, keys, times]);
     }
@@ -393,11 +382,7 @@ fn table_of_segments(found: &FoundCollection) -> String {
     }
     let mut table = String::new();
     for (n, row) in rows.iter().enumerate() {
-        let cells: Vec<String> = row
-            .iter()
-            .zip(widths)
-            .map(|(cell, width)| format!("{cell}{}", " ".repeat(width - cell.chars().count())))
-            .collect();
+        let cells: Vec<String> = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect();
         table += &format!("  {}\n", cells.join("  ").trim_end());
         let why = n.checked_sub(1).map(|n| reason(&found.segments[n])).filter(|why| !why.is_empty());
         table += &why.map_or(String::new(), |why| format!("      {why}\n"));

@@ -2,18 +2,20 @@
 //! go to the standard error.
 
 use eyrie_milvus_backup::store::{Listed, State};
+use serde_json::Value;
 
 use super::Context;
 use crate::output::out;
+use crate::progress::Output;
 
 impl Context {
-    /// Prints the result of a command: Eyrie's own text, or the one that scripts expect.
-    pub(super) fn print_result(&self, own: &str, for_scripts: &str) {
-        if self.serves_scripts {
+    /// Prints the result of a command: as JSON, as Eyrie's own text, or as the one that scripts expect.
+    pub(super) fn print_result(&self, event: &Value, own: &str, for_scripts: &str) {
+        if self.serves_scripts && self.output == Output::Text {
             eprint!("{own}");
             out(for_scripts);
         } else {
-            out(own);
+            self.output.print(event, own);
         }
     }
 

@@ -7,8 +7,7 @@ use serde_json::json;
 
 use super::restore::Restore;
 use super::{Context, DONE, list};
-use crate::output::out;
-use crate::progress::{Output, json};
+use crate::progress::Output;
 
 #[derive(clap::Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
@@ -77,63 +76,51 @@ impl Secondary {
 }
 
 fn planned(output: Output, plan: &StandbyPlan) {
-    match output {
-        Output::Json => {
-            let collections = plan.collections.iter().map(|one| {
-                json!({
-                    "name": one.name.to_string(), "id": one.id, "rows": one.rows, "bytes": one.bytes,
-                    "segments": one.segments, "indexes": one.indexes, "load": one.load,
-                })
-            });
-            json(&json!({
-                "event": "plan", "databases": plan.databases, "collections": collections.collect::<Vec<_>>(),
-                "users": plan.users, "warnings": plan.warnings,
-            }));
-        }
-        Output::Text => {
-            let mut page = String::new();
-            for database in &plan.databases {
-                page += &format!("would create database {database}\n");
-            }
-            for one in &plan.collections {
-                page += &format!(
-                    "would create {} with the id {}: {} rows including deleted rows, {}, {}, {}{}\n",
-                    one.name,
-                    one.id,
-                    one.rows,
-                    plural(one.segments as u64, "segment"),
-                    byte_size(one.bytes),
-                    plural(one.indexes as u64, "index"),
-                    if one.load { ", and load it" } else { "" }
-                );
-            }
-            if let Some(users) = plan.users {
-                page += &format!(
-                    "would add missing roles, grants and users; the backup has {}\n",
-                    plural(users as u64, "user")
-                );
-            }
-            plan.warnings.iter().for_each(|warning| page += &format!("Warning: {warning}\n"));
-            out(&page);
-        }
+    let collections = plan.collections.iter().map(|one| {
+        json!({
+            "name": one.name.to_string(), "id": one.id, "rows": one.rows, "bytes": one.bytes,
+            "segments": one.segments, "indexes": one.indexes, "load": one.load,
+        })
+    });
+    let event = json!({
+        "event": "plan", "databases": plan.databases, "collections": collections.collect::<Vec<_>>(),
+        "users": plan.users, "warnings": plan.warnings,
+    });
+
+    let mut page = String::new();
+    for database in &plan.databases {
+        page += &format!("would create database {database}\n");
     }
+    for one in &plan.collections {
+        page += &format!(
+            "would create {} with the id {}: {} rows including deleted rows, {}, {}, {}{}\n",
+            one.name,
+            one.id,
+            one.rows,
+            plural(one.segments as u64, "segment"),
+            byte_size(one.bytes),
+            plural(one.indexes as u64, "index"),
+            if one.load { ", and load it" } else { "" }
+        );
+    }
+    if let Some(users) = plan.users {
+        page +=
+            &format!("would add missing roles, grants and users; the backup has {}\n", plural(users as u64, "user"));
+    }
+    plan.warnings.iter().for_each(|warning| page += &format!("Warning: {warning}\n"));
+    output.print(&event, &page);
 }
 
 fn finished(output: Output, filled: &Filled) {
-    match output {
-        Output::Json => {
-            let done = filled.collections.iter().map(|(name, rows)| json!({ "name": name.to_string(), "rows": rows }));
-            json(&json!({ "event": "restored", "done": done.collect::<Vec<_>>(), "failed": [] }));
-        }
-        Output::Text => {
-            let mut page = String::new();
-            for (name, rows) in &filled.collections {
-                page += &format!("{name} restored: {}, counted by Milvus\n", plural(*rows, "row"));
-            }
-            page += "The secondary is complete up to the flush of the backup. Start replication (CDC) now.\n";
-            out(&page);
-        }
+    let done = filled.collections.iter().map(|(name, rows)| json!({ "name": name.to_string(), "rows": rows }));
+    let event = json!({ "event": "restored", "done": done.collect::<Vec<_>>(), "failed": [] });
+
+    let mut page = String::new();
+    for (name, rows) in &filled.collections {
+        page += &format!("{name} restored: {}, counted by Milvus\n", plural(*rows, "row"));
     }
+    page += "The secondary is complete up to the flush of the backup. Start replication (CDC) now.\n";
+    output.print(&event, &page);
 }
 
 #[cfg(test)]
