@@ -201,15 +201,15 @@ async fn work(arguments: &Arguments, source: &Bucket, target: &Bucket) -> i32 {
     let screen = Arc::new(Screen {
         progress: Progress::new("mirror", arguments.output),
         output: arguments.output,
-        options: options.clone(),
+        options,
         named: Mutex::default(),
     });
     if arguments.watch && !arguments.dry_run {
-        return follow(arguments, source, target, &options, &screen).await;
+        return follow(arguments, source, target, &screen).await;
     }
     let reporter = screen.reporter();
     let done = tokio::select! {
-        done = mirror::mirror(source, target, &options, &reporter) => done,
+        done = mirror::mirror(source, target, &screen.options, &reporter) => done,
         _ = tokio::signal::ctrl_c() => {
             screen.progress.finish();
             eprintln!("Stopped. All copied objects are complete and are kept. Run the command again to continue.");
@@ -223,13 +223,7 @@ async fn work(arguments: &Arguments, source: &Bucket, target: &Bucket) -> i32 {
     }
 }
 
-async fn follow(
-    arguments: &Arguments,
-    source: &Bucket,
-    target: &Bucket,
-    options: &Options,
-    screen: &Arc<Screen>,
-) -> i32 {
+async fn follow(arguments: &Arguments, source: &Bucket, target: &Bucket, screen: &Arc<Screen>) -> i32 {
     let every = Duration::from_secs(arguments.every);
     let stop = async {
         if let Ok(mut signals) = crate::run::Signals::catch() {
@@ -238,7 +232,7 @@ async fn follow(
     };
     screen.progress.line(&format!("Watching {source}, every {} s. Ctrl-C stops.", arguments.every));
     let round_ended = |round: Round| screen.round(&round);
-    let ended = mirror::watch(source, target, options, every, &screen.reporter(), &round_ended, stop).await;
+    let ended = mirror::watch(source, target, &screen.options, every, &screen.reporter(), &round_ended, stop).await;
     screen.progress.finish();
     match ended {
         Ok(()) => {
@@ -356,17 +350,18 @@ fn dry(plan: &MirrorPlan) -> String {
         plan.removals.len(),
         plan.same
     ));
-    for (count, words) in [
+    text += &list_counts(&[
         (plan.extra, "only in DST are kept"),
         (left_out(&plan.gaps), "of SRC cannot be copied, listed above"),
         (plan.folder_markers, "folder markers are not needed"),
-    ] {
-        if count > 0 {
-            text.push_str(&format!("; {count} {words}"));
-        }
-    }
+    ]);
     text.push_str(". Nothing was changed.\n");
     text
+}
+
+/// A clause for each count that is not zero.
+fn list_counts(counts: &[(u64, &str)]) -> String {
+    counts.iter().filter(|(count, _)| *count > 0).map(|(count, words)| format!("; {count} {words}")).collect()
 }
 
 /// Number of source entries that are not copied because they are not objects or are not valid in the target.
@@ -380,17 +375,13 @@ fn summary(report: &Report) -> String {
         text.push_str(&format!(", of which {} through this machine", byte_size(report.moved_bytes)));
     }
     text.push_str(&format!("; {} were the same; removed {}", report.same, report.removed));
-    for (count, words) in [
+    text += &list_counts(&[
         (report.extra, "only in DST, kept"),
         (report.vanished, "deleted from SRC during the copy"),
         (report.folder_markers, "folder markers not needed"),
         (left_out(&report.gaps), "of SRC SKIPPED, listed above"),
         (report.failed, "FAILED"),
-    ] {
-        if count > 0 {
-            text.push_str(&format!("; {count} {words}"));
-        }
-    }
+    ]);
     text.push('.');
     if let Some(why) = &report.stopped {
         text.push_str(&format!("\n{why}."));

@@ -128,7 +128,7 @@ enum Command {
     /// Archive a full snapshot, all history since the last run and every required object, then exit
     Take(take::Take),
     /// Archive every change continuously, until Ctrl-C
-    Tail(take::Tail),
+    Tail(take::Writing),
     /// List what can be restored, and what cannot and why
     List(list::List),
     /// Check that the newest point in time can be restored and is recent; for monitoring
@@ -258,9 +258,9 @@ fn find_typed_flags(args: &[OsString]) -> ArchiveFlags {
 impl Command {
     async fn run(self) -> Exit {
         match self {
-            Self::Init(init) => Ok(init.run().await),
+            Self::Init(init) => init.run().await,
             Self::Take(take) => take.run().await,
-            Self::Tail(tail) => tail.run().await,
+            Self::Tail(writing) => writing.tail().await,
             Self::List(list) => list.run().await,
             Self::Check(check) => check.run().await,
             Self::Acknowledge(acknowledge) => conclude(acknowledge.output, acknowledge.run().await),

@@ -23,7 +23,7 @@ use crate::run::Signals;
 
 /// What both commands have.
 #[derive(clap::Args)]
-struct Writing {
+pub(super) struct Writing {
     #[command(flatten)]
     settings: Settings,
     /// Take over the archive from a writer that seems active; that writer then stops
@@ -56,12 +56,6 @@ pub(super) struct Take {
     shard: Option<Shard>,
 }
 
-#[derive(clap::Args)]
-pub(super) struct Tail {
-    #[command(flatten)]
-    writing: Writing,
-}
-
 /// What a run does.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
@@ -86,14 +80,12 @@ impl Take {
     }
 }
 
-impl Tail {
-    pub(super) async fn run(self) -> Exit {
-        let config = self.writing.settings.for_backup().or_refuse(Output::Text)?;
-        self.writing.run(config, Mode::Tail).await
-    }
-}
-
 impl Writing {
+    pub(super) async fn tail(self) -> Exit {
+        let config = self.settings.for_backup().or_refuse(Output::Text)?;
+        self.run(config, Mode::Tail).await
+    }
+
     async fn run(self, mut config: Config, mode: Mode) -> Exit {
         let stop = stop().map_err(|error| refused(&format!("cannot install signal handlers: {error}")))?;
         config.allow_unencrypted |= self.allow_unencrypted;

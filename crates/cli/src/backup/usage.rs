@@ -39,10 +39,7 @@ impl Usage {
 
     fn text(&self, report: &UsageReport) -> String {
         let usage = &report.usage;
-        let other = usage
-            .other
-            .values()
-            .fold(Sum::default(), |all, one| Sum { objects: all.objects + one.objects, bytes: all.bytes + one.bytes });
+
         let mut page = format!(
             "{}: {} in {}\n",
             report.bucket,
@@ -56,7 +53,7 @@ impl Usage {
             "not referenced by metadata; Milvus deletes them after dataCoord.gc.missingTolerance",
         );
         page += &row(usage.recent, "not referenced by metadata yet, written in the last hour");
-        page += &row(other, "outside Milvus's data prefixes");
+        page += &row(add_up(usage.other.values()), "outside Milvus's data prefixes");
         page += &match report.unfinished_uploads {
             Some(uploads) => {
                 format!(
@@ -101,12 +98,13 @@ fn collection(usage: &CollectionUsage) -> String {
     let parts = usage.kinds.iter().map(kind).chain([("dropped", usage.dropped), ("unreferenced", usage.unreferenced)]);
     let parts: Vec<(&str, Sum)> = parts.filter(|(_, sum)| sum.objects > 0).collect();
 
-    let total = Sum {
-        objects: parts.iter().map(|(_, sum)| sum.objects).sum(),
-        bytes: parts.iter().map(|(_, sum)| sum.bytes).sum(),
-    };
+    let total = add_up(parts.iter().map(|(_, sum)| sum));
     let parts: Vec<String> = parts.iter().map(|(what, sum)| format!("{what} {}", byte_size(sum.bytes))).collect();
     row(total, &format!("{name}: {}", parts.join(", ")))
+}
+
+fn add_up<'a>(sums: impl Iterator<Item = &'a Sum>) -> Sum {
+    sums.fold(Sum::default(), |all, one| Sum { objects: all.objects + one.objects, bytes: all.bytes + one.bytes })
 }
 
 fn row(sum: Sum, what: &str) -> String {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use eyrie_api::client::{Address, CallError, Client, Config, Deadline, Page, Repeat, page};
 use eyrie_api::etcdserverpb::alarm_request::AlarmAction;
@@ -37,7 +37,7 @@ pub(super) enum Members {
 
 /// Inspects members. With the `root` of a Milvus, also that and this machine.
 pub(super) async fn observe(mut config: Config, which: Members, root: Option<&str>) -> Observations {
-    let mut seen = Observations { now_secs: now().as_secs() as i64, ..Observations::default() };
+    let mut seen = Observations { now_secs: UnixMillis::now().0 / 1000, ..Observations::default() };
     seen.machine = (std::thread::available_parallelism().map_or(0, usize::from), memory_bytes());
     let response = match Client::new(config.clone()).await {
         Ok(client) => first_response(&client).await,
@@ -119,7 +119,10 @@ async fn first_response(client: &Client) -> Option<(Client, Vec<Member>)> {
     let mut asked = JoinSet::new();
     for endpoint in client.endpoints() {
         let one = client.to_endpoint(endpoint.clone());
-        asked.spawn(async move { members_listed(&one).await.map(|members| (one, members)) });
+        asked.spawn(async move {
+            let listed = one.call(deadline(), Repeat::Read, MemberListRequest { linearizable: false }).await.ok()?;
+            Some((one, listed.members))
+        });
     }
     while let Some(response) = asked.join_next().await {
         if let Ok(Some(response)) = response {
@@ -127,13 +130,6 @@ async fn first_response(client: &Client) -> Option<(Client, Vec<Member>)> {
         }
     }
     None
-}
-
-/// The cluster's member list; `None` if the endpoint does not return it.
-async fn members_listed(client: &Client) -> Option<Vec<Member>> {
-    let request = MemberListRequest { linearizable: false };
-    let listed = client.call(deadline(), Repeat::Read, request);
-    listed.await.ok().map(|listed| listed.members)
 }
 
 fn as_listed(member: &Member) -> Listed {
@@ -169,7 +165,7 @@ async fn member(config: Config) -> ObservedMember {
     let endpoint = config.endpoints[0].clone();
     let (tls, local) = (config.tls.clone(), is_local(&endpoint));
     let (status, got) = tokio::join!(status(config), page(&endpoint, &tls, "/metrics", LIMIT));
-    let received = now();
+    let received_secs = UnixMillis::now().0 as f64 / 1000.0;
     // Without a leader it would only say that.
     let has_leader = status.as_ref().is_ok_and(|status| status.leader != 0);
     let health = if has_leader { page(&endpoint, &tls, "/health", LIMIT).await.ok() } else { None };
@@ -183,19 +179,10 @@ async fn member(config: Config) -> ObservedMember {
         status,
         write_trouble: health.and_then(|page| write_trouble(&page.body)),
         // The date has a resolution of one second, so its middle is the best estimate.
-        clock_ahead_secs: date.map(|secs| secs as f64 + 0.5 - received.as_secs_f64()),
+        clock_ahead_secs: date.map(|secs| secs as f64 + 0.5 - received_secs),
         certificate_ends: certificate.as_deref().and_then(ends),
         metrics: got.map_err(|why| unwrapped(&why.to_string())).and_then(metrics),
     }
-}
-
-async fn status(config: Config) -> Result<MemberStatus, StatusError> {
-    let client = Client::new(config).await.map_err(|error| plain(&error))?;
-    // The first request includes the time to connect; the second measures the latency of the member.
-    ask(&client).await?;
-    let begun = Instant::now();
-    let status = ask(&client).await?;
-    Ok(MemberStatus { took: begun.elapsed(), ..status })
 }
 
 /// The error of a failed call without gRPC's prefix.
@@ -213,12 +200,16 @@ fn unwrapped(problem: &str) -> String {
     cause.trim_end_matches('.').replace(": connect: ", ": ")
 }
 
-async fn ask(client: &Client) -> Result<MemberStatus, StatusError> {
-    let reply = client.call(deadline(), Repeat::Read, StatusRequest {});
-    let reply = reply.await.map_err(|error| plain(&error))?;
+async fn status(config: Config) -> Result<MemberStatus, StatusError> {
+    let client = Client::new(config).await.map_err(|error| plain(&error))?;
+    // The first request includes the time to connect; the second measures the latency of the member.
+    client.call(deadline(), Repeat::Read, StatusRequest {}).await.map_err(|error| plain(&error))?;
+    let begun = Instant::now();
+    let reply = client.call(deadline(), Repeat::Read, StatusRequest {}).await.map_err(|error| plain(&error))?;
+
     let header = reply.header.unwrap_or_default();
     Ok(MemberStatus {
-        took: Duration::ZERO,
+        took: begun.elapsed(),
         member: header.member_id,
         leader: reply.leader,
         version: reply.version,
@@ -320,10 +311,6 @@ fn memory_bytes() -> u64 {
     let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let line = text.lines().find(|line| line.starts_with("MemTotal:")).unwrap_or_default();
     line.split_whitespace().nth(1).and_then(|kib| kib.parse::<u64>().ok()).unwrap_or_default() << 10
-}
-
-fn now() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -118,10 +118,6 @@ impl FlagValues {
         notes.retain(|note| !self.notes.contains(note));
         self.notes.extend(notes);
     }
-
-    fn is_set(&self, flag: &Flag) -> bool {
-        self.values.contains_key(flag.canonical())
-    }
 }
 
 /// Reads the arguments, the variables and, if given, the configuration file.
@@ -191,7 +187,8 @@ fn arguments(args: &[String]) -> Result<FlagValues, Stop> {
             return Err(Stop::Help);
         }
         let Some(flag) = flags::find(name) else {
-            let hint = flags::nearest(name).map(|near| format!("\nDid you mean --{near}?")).unwrap_or_default();
+            let near = flags::nearest_of(name, flags::all().map(|flag| flag.name));
+            let hint = near.map(|near| format!("\nDid you mean --{near}?")).unwrap_or_default();
             return Err(Stop::Usage(format!("flag provided but not defined: -{name}{hint}")));
         };
         let value = match (value, flag.kind) {
@@ -200,12 +197,10 @@ fn arguments(args: &[String]) -> Result<FlagValues, Stop> {
             (None, _) => args.next().cloned().ok_or_else(|| Stop::Usage(format!("flag needs an argument: -{name}")))?,
         };
         let value = respell(flag, value);
-        values::check(flag.kind, &value).map_err(|why| {
-            Stop::Usage(match flag.kind {
-                Kind::Bool => format!("invalid boolean value {value:?} for -{name}: {why}"),
-                Kind::OneOf(_) if verified_later(name) => return Stop::Verify(later_words(name, &value)),
-                _ => format!("invalid value {value:?} for flag -{name}: {why}{}", choices(flag.kind)),
-            })
+        values::check(flag.kind, &value).map_err(|why| match (describe_late_error(flag, &value), flag.kind) {
+            (Some(message), _) => Stop::Verify(message),
+            (None, Kind::Bool) => Stop::Usage(format!("invalid boolean value {value:?} for -{name}: {why}")),
+            (None, kind) => Stop::Usage(format!("invalid value {value:?} for flag -{name}: {why}{}", choices(kind))),
         })?;
         let wrong = |why| Stop::Usage(format!("invalid value {value:?} for flag -{name}: {why}"));
         flag.check_paths(&value).map_err(wrong)?;
@@ -219,7 +214,7 @@ fn environment(given: &mut FlagValues, variables: &[(String, String)]) -> Result
     for (name, value) in variables.iter().filter(|(name, _)| name.starts_with("ETCD_")) {
         match flags::all().find(|flag| flag.variable() == *name) {
             None => given.notes.push(Note::UnknownVariable(name.clone())),
-            Some(flag) if given.is_set(flag) => return Err(Stop::Conflict(name.clone())),
+            Some(flag) if given.get(flag.canonical()).is_some() => return Err(Stop::Conflict(name.clone())),
             Some(_) if value.is_empty() => {}
             Some(flag) => found.push((flag, name, value)),
         }
@@ -227,14 +222,9 @@ fn environment(given: &mut FlagValues, variables: &[(String, String)]) -> Result
     for (flag, name, value) in found {
         usable(flag, value)
             .map_err(|why| Stop::Verify(format!("invalid value {} for {name}: {why}", shown(flag, value))))?;
-        let value = &respell(flag, value.clone());
-        values::check(flag.kind, value).map_err(|why| {
-            Stop::Verify(match flag.kind {
-                Kind::OneOf(_) if verified_later(flag.name) => later_words(flag.name, value),
-                _ => format!("invalid value {value:?} for {name}: {why}{}", choices(flag.kind)),
-            })
-        })?;
-        given.set(flag, value.clone()).map_err(Stop::Verify)?;
+        let value = respell(flag, value.clone());
+        check_type(flag, name, &value).map_err(Stop::Verify)?;
+        given.set(flag, value).map_err(Stop::Verify)?;
     }
     Ok(())
 }
@@ -260,10 +250,7 @@ pub(super) fn from_file(
 ) -> Result<(), Stop> {
     let refuse = |why: String| Stop::Verify(format!("{path}: {why}"));
     let value = respell(flag, value);
-    values::check(flag.kind, &value).map_err(|why| match flag.kind {
-        Kind::OneOf(_) if verified_later(flag.name) => refuse(later_words(flag.name, &value)),
-        _ => refuse(format!("invalid value {value:?} for key {key}: {why}{}", choices(flag.kind))),
-    })?;
+    check_type(flag, &format!("key {key}"), &value).map_err(refuse)?;
     flag.check_paths(&value).map_err(|why| refuse(format!("invalid value {value:?} for key {key}: {why}")))?;
     given.set(flag, value).map_err(refuse)
 }
@@ -280,17 +267,21 @@ fn respell(flag: &Flag, value: String) -> String {
     }
 }
 
-/// Flags whose values etcd checks only during verification, with other error messages.
-fn verified_later(name: &str) -> bool {
-    matches!(name, "auto-compaction-mode" | "logger" | "log-level" | "log-format")
+/// Checks the value of a variable or of a key in the file; `origin` names that.
+fn check_type(flag: &Flag, origin: &str, value: &str) -> Result<(), String> {
+    let describe =
+        |why: values::ValueError| format!("invalid value {value:?} for {origin}: {why}{}", choices(flag.kind));
+    values::check(flag.kind, value).map_err(|why| describe_late_error(flag, value).unwrap_or_else(|| describe(why)))
 }
 
-fn later_words(name: &str, value: &str) -> String {
-    match name {
-        "logger" => format!("unknown logger option {value:?}"),
-        "log-level" => format!("unrecognized level: {value:?}"),
-        "log-format" => format!("unknown log format: {value:?}"),
-        _ => format!("unknown {name} {value:?}"),
+/// The message for a flag whose value etcd checks only during verification.
+fn describe_late_error(flag: &Flag, value: &str) -> Option<String> {
+    match flag.name {
+        "logger" => Some(format!("unknown logger option {value:?}")),
+        "log-level" => Some(format!("unrecognized level: {value:?}")),
+        "log-format" => Some(format!("unknown log format: {value:?}")),
+        "auto-compaction-mode" => Some(format!("unknown auto-compaction-mode {value:?}")),
+        _ => None,
     }
 }
 

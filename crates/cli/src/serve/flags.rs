@@ -612,11 +612,6 @@ pub(crate) const SECTIONS: &[Section] = &[
     },
 ];
 
-/// The most similar flag name, if one is similar enough.
-pub(crate) fn nearest(typed: &str) -> Option<&'static str> {
-    nearest_of(typed, all().map(|flag| flag.name))
-}
-
 /// The most similar of `names`, if at most a third of the letters differ. A missing `experimental-` counts as one.
 pub(crate) fn nearest_of<'a>(typed: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let (name, distance) = names.map(|name| (name, distance(typed, name))).min_by_key(|(_, distance)| *distance)?;

@@ -45,8 +45,7 @@ pub(crate) fn config(given: &FlagValues) -> Result<Config, Stop> {
     refuse(given)?;
     let defaults = Config::default();
     let name = given.get("name").unwrap_or("default").to_string();
-    let data_dir = given.get("data-dir").filter(|dir| !dir.is_empty()).map(PathBuf::from);
-    let data_dir = data_dir.unwrap_or_else(|| format!("{name}.etcd").into());
+    let data_dir = path(given, "data-dir").unwrap_or_else(|| format!("{name}.etcd").into());
     let peers = advertised(given, "initial-advertise-peer-urls", "http://localhost:2380")?;
     let clients = advertised(given, "advertise-client-urls", "http://localhost:2379")?;
     if !given.is_from_file && given.get("listen-client-urls").is_some() && given.get("advertise-client-urls").is_none()
@@ -55,7 +54,7 @@ pub(crate) fn config(given: &FlagValues) -> Result<Config, Stop> {
     }
     let (heartbeat, election) = ticks(given)?;
     let config = Config {
-        wal_dir: given.get("wal-dir").filter(|dir| !dir.is_empty()).map(PathBuf::from),
+        wal_dir: path(given, "wal-dir"),
         listen_client_urls: listened(given, "listen-client-urls")?.unwrap_or(defaults.listen_client_urls),
         listen_client_http_urls: listened(given, "listen-client-http-urls")?.unwrap_or_default(),
         listen_peer_urls: listened(given, "listen-peer-urls")?.unwrap_or(defaults.listen_peer_urls),
@@ -345,6 +344,10 @@ fn positive(given: &FlagValues, name: &str, default: Duration) -> Result<Duratio
 
 pub(super) fn switch(given: &FlagValues, name: &str, default: bool) -> bool {
     given.get(name).and_then(values::boolean).unwrap_or(default)
+}
+
+pub(super) fn path(given: &FlagValues, name: &str) -> Option<PathBuf> {
+    given.get(name).filter(|path| !path.is_empty()).map(PathBuf::from)
 }
 
 fn list(given: &FlagValues, name: &str) -> Vec<String> {

@@ -9,18 +9,18 @@ use eyrie_server::config::{TlsBounds, TlsConfig, TlsVersion};
 use eyrie_server::tls::check_suites;
 
 use super::flag_values::{FlagValues, Stop};
-use super::settings::{number, switch};
+use super::settings::{number, path, switch};
 
 /// TLS settings for clients.
 pub(super) fn clients(given: &FlagValues) -> TlsConfig {
     TlsConfig {
-        cert_file: file(given, "cert-file"),
-        key_file: file(given, "key-file"),
+        cert_file: path(given, "cert-file"),
+        key_file: path(given, "key-file"),
         client_cert_file: None,
         client_key_file: None,
         client_cert_auth: switch(given, "client-cert-auth", false),
-        trusted_ca_file: file(given, "trusted-ca-file"),
-        crl_file: file(given, "client-crl-file"),
+        trusted_ca_file: path(given, "trusted-ca-file"),
+        crl_file: path(given, "client-crl-file"),
         allowed_cns: names(given, "client-cert-allowed-cn"),
         allowed_hostnames: names(given, "client-cert-allowed-hostname"),
         skip_client_san_verification: true,
@@ -31,13 +31,13 @@ pub(super) fn clients(given: &FlagValues) -> TlsConfig {
 /// TLS settings for peers.
 pub(super) fn peers(given: &FlagValues) -> TlsConfig {
     TlsConfig {
-        cert_file: file(given, "peer-cert-file"),
-        key_file: file(given, "peer-key-file"),
-        client_cert_file: file(given, "peer-client-cert-file"),
-        client_key_file: file(given, "peer-client-key-file"),
+        cert_file: path(given, "peer-cert-file"),
+        key_file: path(given, "peer-key-file"),
+        client_cert_file: path(given, "peer-client-cert-file"),
+        client_key_file: path(given, "peer-client-key-file"),
         client_cert_auth: switch(given, "peer-client-cert-auth", false),
-        trusted_ca_file: file(given, "peer-trusted-ca-file"),
-        crl_file: file(given, "peer-crl-file"),
+        trusted_ca_file: path(given, "peer-trusted-ca-file"),
+        crl_file: path(given, "peer-crl-file"),
         allowed_cns: names(given, "peer-cert-allowed-cn"),
         allowed_hostnames: names(given, "peer-cert-allowed-hostname"),
         skip_client_san_verification: switch(given, "peer-skip-client-san-verification", false),
@@ -138,10 +138,6 @@ fn pair(cert_flag: &str, key_flag: &str, cert: &Option<PathBuf>, key: &Option<Pa
     )))
 }
 
-fn file(given: &FlagValues, name: &str) -> Option<PathBuf> {
-    given.get(name).filter(|path| !path.is_empty()).map(PathBuf::from)
-}
-
 fn names(given: &FlagValues, name: &str) -> Vec<String> {
-    eyrie_text::list(given.get(name).unwrap_or_default()).into_iter().map(|name| name.trim().to_owned()).collect()
+    eyrie_text::list(given.get(name).unwrap_or_default())
 }

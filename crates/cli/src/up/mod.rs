@@ -13,7 +13,7 @@ use eyrie_api::sites::Sites;
 use eyrie_server::Config;
 use eyrie_server::config::AutoCompaction;
 
-use self::backup::{Backup, Settings};
+use self::backup::{Backup, Failure, Settings};
 use crate::run::{self, Moment};
 use crate::{Exit, local_store, output};
 
@@ -62,7 +62,7 @@ pub(crate) fn run(program: &str, args: Vec<OsString>) -> Exit {
     let store = options.data.join("store");
     let continued = std::fs::read_dir(&store).is_ok_and(|mut entries| entries.next().is_some());
     let log_file = options.data.join("eyrie.log");
-    if let Err(error) = prepare(&options.data, &log_file) {
+    if let Err(error) = std::fs::create_dir_all(&options.data).and_then(|()| local_store::log_to(&log_file)) {
         eprintln!("Cannot write to {}: {error}", options.data.display());
         eprintln!("  Use another directory:  {program} up --data DIR");
         return Err(1);
@@ -77,7 +77,7 @@ pub(crate) fn run(program: &str, args: Vec<OsString>) -> Exit {
                 eprintln!("Warning: the store runs WITHOUT A BACKUP: {error}");
                 eyrie_server::log::warn!("the backup did not start", "message" = error.to_string());
             }
-            output::line(&greeting(program, &options, &config, continued, backup.as_ref()));
+            output::line(&greeting(program, &options, continued, backup.as_ref()));
             running.set(backup.and_then(Result::ok));
         }
         Moment::Stopping => {
@@ -110,11 +110,6 @@ fn refuse_port(program: &str, port: u16) -> i32 {
     1
 }
 
-fn prepare(data: &Path, log_file: &Path) -> std::io::Result<()> {
-    std::fs::create_dir_all(data)?;
-    local_store::log_to(log_file)
-}
-
 fn store_config(options: &Options, store: PathBuf) -> Config {
     let peer_url = format!("http://127.0.0.1:{}", options.port.wrapping_add(1));
     let clients = (Ipv4Addr::LOCALHOST, options.port).into();
@@ -126,18 +121,12 @@ fn store_config(options: &Options, store: PathBuf) -> Config {
     Config { auto_compaction, ..local_store::config("eyrie", store, clients, peer_url, sites) }
 }
 
-fn greeting(
-    program: &str,
-    options: &Options,
-    config: &Config,
-    continued: bool,
-    backup: Option<&Result<Backup, backup::Failure>>,
-) -> String {
+fn greeting(program: &str, options: &Options, continued: bool, backup: Option<&Result<Backup, Failure>>) -> String {
     let (Options { port, data, .. }, at) = (options, endpoint(options.port));
     let state = if continued { "using the existing data" } else { "new and empty" };
-    let history = match config.auto_compaction {
-        AutoCompaction::Revision(count) => format!("compacts its history to the last {count} revisions"),
-        _ => "keeps all history".into(),
+    let history = match options.keep_revisions {
+        0 => "keeps all history".into(),
+        count => format!("compacts its history to the last {count} revisions"),
     };
     let mut places =
         format!("  Store     http://127.0.0.1:{port}  (this machine only, no password)\n            {history}\n");

@@ -41,12 +41,12 @@ impl Bootstrap {
             return Err(BootstrapError::UnknownName(name.into()));
         };
         same_urls(name, mine, &advertised).map_err(BootstrapError::UrlMismatch)?;
-        let all: Vec<&String> = by_name.values().flatten().collect();
-        if all.iter().collect::<BTreeSet<_>>().len() != all.len() {
-            return Err(BootstrapError::DuplicateUrl(cluster_text(&by_name)));
-        }
         let pairs: Vec<(String, String)> =
             by_name.iter().flat_map(|(name, urls)| urls.iter().map(move |url| (name.clone(), url.clone()))).collect();
+        if pairs.iter().map(|(_, url)| url).collect::<BTreeSet<_>>().len() != pairs.len() {
+            let all: Vec<String> = pairs.iter().map(|(name, url)| format!("{name}={url}")).collect();
+            return Err(BootstrapError::DuplicateUrl(all.join(",")));
+        }
         let mut members = bootstrap_ids::initial_members(&pairs, token);
         members.sort_by_key(|member| member.id);
         let cluster = bootstrap_ids::cluster_id(members.iter().map(|member| member.id));
@@ -114,11 +114,6 @@ fn resolve(url: &str) -> String {
 
 fn go_list(texts: &[String]) -> String {
     format!("[{}]", texts.iter().map(|text| format!("{text:?}")).collect::<Vec<_>>().join(" "))
-}
-
-fn cluster_text(by_name: &BTreeMap<String, Vec<String>>) -> String {
-    let pairs = by_name.iter().flat_map(|(name, urls)| urls.iter().map(move |url| format!("{name}={url}")));
-    pairs.collect::<Vec<_>>().join(",")
 }
 
 #[cfg(test)]

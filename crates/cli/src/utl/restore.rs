@@ -24,23 +24,21 @@ pub(super) fn run(parsed: &Parsed) -> CommandResult {
     if parsed.args.len() != 1 {
         return Err(Failure::args("snapshot restore requires exactly one argument"));
     }
-    let file = &parsed.arg_path(0);
-    let bump_revision = parsed.uint("bump-revision");
-    if (bump_revision > 0) != parsed.bool("mark-compacted") {
+    if (parsed.uint("bump-revision") > 0) != parsed.bool("mark-compacted") {
         return Err(Failure::args("--mark-compacted required if --revision-bump > 0"));
     }
     if parsed.bool("all-members") {
-        return all_members(parsed, file, bump_revision);
+        return all_members(parsed);
     }
     let name = parsed.text("name");
     let data_dir = Some(parsed.text("data-dir")).filter(|dir| !dir.is_empty());
     let data_dir = data_dir.unwrap_or_else(|| format!("{name}.etcd"));
     let advertised = parsed.text("initial-advertise-peer-urls");
-    one_member(parsed, file, bump_revision, &name, &advertised, &data_dir, &parsed.text("wal-dir"))
+    one_member(parsed, &name, &advertised, &data_dir, &parsed.text("wal-dir"))
 }
 
 /// Creates a directory in `--data-dir` for each member of `--initial-cluster`.
-fn all_members(parsed: &Parsed, file: &Path, bump_revision: u64) -> CommandResult {
+fn all_members(parsed: &Parsed) -> CommandResult {
     for flag in ["name", "initial-advertise-peer-urls", "wal-dir"] {
         if parsed.changed(flag) {
             return Err(Failure::error(format!(
@@ -60,20 +58,13 @@ fn all_members(parsed: &Parsed, file: &Path, bump_revision: u64) -> CommandResul
         target_dirs(&place(name), "")?;
     }
     for (name, urls) in &members {
-        one_member(parsed, file, bump_revision, name, &urls.join(","), &place(name), "")?;
+        one_member(parsed, name, &urls.join(","), &place(name), "")?;
     }
     Ok(())
 }
 
-fn one_member(
-    parsed: &Parsed,
-    file: &Path,
-    bump_revision: u64,
-    name: &str,
-    advertised: &str,
-    data_dir: &str,
-    wal_dir: &str,
-) -> CommandResult {
+fn one_member(parsed: &Parsed, name: &str, advertised: &str, data_dir: &str, wal_dir: &str) -> CommandResult {
+    let file = &parsed.arg_path(0);
     let bootstrap =
         Bootstrap::new(name, &parsed.text("initial-cluster"), advertised, &parsed.text("initial-cluster-token"))
             .map_err(Failure::error)?;
@@ -94,7 +85,7 @@ fn one_member(
         wal_dir: wal_dir.as_deref(),
         identity: Identity { cluster, member, name: name.to_owned() },
         members: bootstrap.members,
-        bump_revision,
+        bump_revision: parsed.uint("bump-revision"),
     };
     let restored = write(file, parsed.bool("skip-hash-check"), format, target).map_err(Failure::error)?;
     // Logged only now, because the file is verified while the tables are built.
@@ -141,17 +132,15 @@ fn write(
 
 /// Rejects directories that are not empty, with etcdutl's message.
 fn target_dirs(data_dir: &str, wal_dir: &str) -> Result<Option<PathBuf>, Failure> {
-    match DataDir::inspect(Path::new(data_dir)) {
-        Ok(Kind::Absent | Kind::Empty | Kind::Unfinished | Kind::UnfinishedRestore) => {}
-        Ok(_) | Err(_) => {
-            return Err(Failure::error(format!("data-dir {data_dir:?} not empty or could not be read")));
-        }
-    }
+    let unfinished = match DataDir::inspect(Path::new(data_dir)) {
+        Ok(Kind::Absent | Kind::Empty) => false,
+        Ok(Kind::Unfinished | Kind::UnfinishedRestore) => true,
+        _ => return Err(Failure::error(format!("data-dir {data_dir:?} not empty or could not be read"))),
+    };
     if wal_dir.is_empty() {
         return Ok(None);
     }
     // files of an unfinished restore are deleted when the data directory is created again
-    let unfinished = matches!(DataDir::inspect(Path::new(data_dir)), Ok(Kind::Unfinished | Kind::UnfinishedRestore));
     if Path::new(wal_dir).exists() && !unfinished {
         return Err(Failure::error(format!("wal-dir {wal_dir:?} exists")));
     }

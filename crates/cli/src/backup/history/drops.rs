@@ -14,8 +14,9 @@ const DROPS_SHOWN_MAX: usize = 10;
 pub(super) struct Drops {
     /// The user's flags for the archive and its key.
     pub(super) flags: ArchiveFlags,
+    /// Revisions of other timelines are printed with theirs.
     pub(super) current: TimelineId,
-    /// Whether the source has several Milvus.
+    /// Whether the source has several Milvus, so that each line names its own.
     pub(super) names_roots: bool,
     pub(super) has_row_log: bool,
     /// The first revision that the archive has of each timeline.

@@ -78,10 +78,7 @@ pub(super) struct History {
 /// Prints entries.
 struct Printer {
     output: Output,
-    /// Revisions of other timelines are printed with theirs.
-    current: TimelineId,
-    /// Whether the source has several Milvus, so that each line names its own.
-    names_roots: bool,
+
     count: u64,
     drops: Drops,
     /// `None` while new changes are followed without an end.
@@ -109,8 +106,6 @@ impl History {
         let names_roots = catalog.fulls().iter().any(|(_, full)| full.taken.milvus_roots.iter().flatten().count() > 1);
         let mut printer = Printer {
             output: self.output,
-            current: catalog.current().id,
-            names_roots,
             count: 0,
             drops: Drops {
                 flags: self.settings.flags(&self.identity),
@@ -190,7 +185,7 @@ impl History {
         // every application upserts, so those are offered only to a user who looks for something
         let upserts = runs.largest_upsert().filter(|_| self.collection.is_some() || !self.kind.is_empty());
         let mut clear_mistake_rows = 0;
-        for run in runs.largest_delete().iter().chain(&upserts).filter(|run| run.timeline == printer.current) {
+        for run in runs.largest_delete().iter().chain(&upserts).filter(|run| run.timeline == printer.drops.current) {
             let requests = UnusualRequests::find(archive, reading, run).await;
             if requests.may_include_others && run.rows <= clear_mistake_rows {
                 eprintln!("\nIf the mistake was an upsert, run this command with --kind upserted.");
@@ -292,10 +287,10 @@ impl Printer {
             return out(&format!("{line}\n"));
         }
         let at = entry.at;
-        let root = entry.what.in_milvus().filter(|_| self.names_roots);
+        let root = entry.what.in_milvus().filter(|_| self.drops.names_roots);
         let root = root.map(|event| format!("{}: ", eyrie_text::printable(&event.root))).unwrap_or_default();
         let timeline =
-            if at.timeline == self.current { String::new() } else { format!(" of timeline {}", at.timeline) };
+            if at.timeline == self.drops.current { String::new() } else { format!(" of timeline {}", at.timeline) };
         let collection = entry.what.in_milvus().and_then(|event| event.collection_id);
         let is_of_undo = entry.before_ms.is_some()
             && collection.is_some_and(|id| self.undo_seconds.contains(&(id.0, at.at_ms.0 / 1000)));

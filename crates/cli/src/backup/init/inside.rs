@@ -25,7 +25,7 @@ use super::archive::CA_FILE;
 use super::checks::run_checks;
 use super::invalid;
 use crate::backup::settings::open_archive;
-use crate::backup::{DONE, refused};
+use crate::backup::{DONE, Exit, refused};
 use crate::output::out;
 
 /// Time for a connection, and for the agent's response. Both are near.
@@ -140,22 +140,16 @@ fn parse<T: DeserializeOwned>(output: &Output) -> eyrie_platform::Result<T> {
 }
 
 impl Step {
-    pub(super) async fn run(self) -> i32 {
-        let request: Request = match serde_json::from_reader(std::io::stdin()) {
-            Ok(request) => request,
-            Err(error) => {
-                return refused(&format!(
-                    "--inside is only for internal use by `{init}`: {error}",
-                    init = command_name!("init")
-                ));
-            }
-        };
+    pub(super) async fn run(self) -> Exit {
+        let request: Request = serde_json::from_reader(std::io::stdin()).map_err(|error| {
+            refused(&format!("--inside is only for internal use by `{}`: {error}", command_name!("init")))
+        })?;
         let response = match self.execute(&request).await {
             Ok(value) => Response::Done(value),
             Err(error) => Response::Failed { what: error.what(), next: error.next_step() },
         };
         out(&format!("{}\n", json!(response)));
-        DONE
+        Ok(DONE)
     }
 
     async fn execute(self, request: &Request) -> Result<Value> {

@@ -8,7 +8,6 @@ use eyrie_platform::Result;
 use eyrie_platform::init::config::{IDENTITY, Keys};
 use eyrie_platform::init::{AgentFiles, parse_config};
 use eyrie_text::command_name;
-use serde::Deserialize;
 
 use super::invalid;
 
@@ -25,13 +24,6 @@ pub(super) struct KeyFlags {
     /// repeated
     #[arg(long, value_name = "age1...", conflicts_with = "identity")]
     recipient: Vec<String>,
-}
-
-/// The part of an `eyrie.yaml` that matters here.
-#[derive(Default, Deserialize)]
-struct Configured {
-    #[serde(default)]
-    recipients: Vec<String>,
 }
 
 impl KeyFlags {
@@ -109,7 +101,7 @@ impl KeyFlags {
 
 /// The recipients in the text of an `eyrie.yaml`.
 pub(super) fn configured(config: &str) -> Vec<String> {
-    yaml_serde::from_value::<Configured>(parse_config(config)).unwrap_or_default().recipients
+    yaml_serde::from_value(parse_config(config)["recipients"].clone()).unwrap_or_default()
 }
 
 /// `fixed` are the recipients that are already in use, if any.

@@ -32,7 +32,7 @@ use self::inside::Step;
 pub(super) use self::keys::KEY_FILE;
 use self::keys::KeyFlags;
 use self::prepare::Prepared;
-use super::{DONE, FAILED, failed, refused};
+use super::{DONE, Exit, FAILED, failed, refused};
 use crate::output::{file_content, line};
 
 /// The image of this build. A release names its own; otherwise it is the name under which the Dockerfile is built.
@@ -118,22 +118,19 @@ pub(super) struct Init {
 }
 
 impl Init {
-    pub(super) async fn run(self) -> i32 {
+    pub(super) async fn run(self) -> Exit {
         if let Some(step) = self.inside {
             return step.run().await;
         }
         if self.print {
-            return self.print_files().map_or_else(|error| refused(&error), |()| DONE);
+            return self.print_files().map(|()| DONE).map_err(|error| refused(&error));
         }
 
-        let prepared = match self.prepare() {
-            Ok(prepared) => prepared,
-            Err(error) => return refused(&error.safe(NOT_INSTALLED)),
-        };
+        let prepared = self.prepare(&self.set).map_err(|error| refused(&error.safe(NOT_INSTALLED)))?;
         let outcome = self.apply(&prepared);
         // also after a failure, since the agent may already encrypt to this key
         line(&format!("\n{}", prepared.key_advice));
-        outcome.unwrap_or_else(|error| failed(&error))
+        outcome.map_err(|error| failed(&error))
     }
 
     fn print_files(&self) -> Result<()> {

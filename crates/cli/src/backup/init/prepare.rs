@@ -117,11 +117,9 @@ impl Init {
         Ok((draft.write(&keys).0, advice))
     }
 
-    pub(super) fn prepare(&self) -> Result<Prepared> {
-        self.prepare_with(&Overrides::parse(&self.set)?)
-    }
-
-    fn prepare_with(&self, overrides: &Overrides) -> Result<Prepared> {
+    /// `assignments` are the values of `--set`.
+    pub(super) fn prepare(&self, assignments: &[String]) -> Result<Prepared> {
+        let overrides = &Overrides::parse(assignments)?;
         let (site, archive) = self.find(overrides)?;
         let given = self.keys.read()?;
         line(&report::describe(site.milvus()));
@@ -138,8 +136,7 @@ impl Init {
                 "\nMilvus's etcd sets mq.type to {}, which overrides the queue above. Continuing with that value:\n",
                 printable(kind)
             ));
-            let assignments = [self.set.clone(), vec![format!("mq.type={kind}")]].concat();
-            return self.prepare_with(&Overrides::parse(&assignments)?);
+            return self.prepare(&[self.set.clone(), vec![format!("mq.type={kind}")]].concat());
         }
         line(&report::describe_findings(&findings));
 
