@@ -41,7 +41,7 @@ pub(crate) fn named_or_found(named: Option<&PathBuf>) -> Result<PathBuf> {
 
 /// Reads a file.
 pub(crate) fn read(path: &Path) -> Result<Config> {
-    let text = eyrie_text::read(path).map_err(|error| invalid(error.to_string()));
+    let text = eyrie_text::read(path).map_err(|error| invalid(error.to_string()).caused_by(error));
     let config = text.and_then(|text| parse(&text)).map_err(|error| error.context(path.display()))?;
     config.apply_temp_dir();
     Ok(config)
@@ -66,7 +66,7 @@ pub(crate) fn parse(text: &str) -> Result<Config> {
     })?;
     let secrets = fill_in(&mut value, &settings, Path::new(MILVUS_SECRETS));
 
-    let text = yaml_serde::to_string(&value).map_err(|error| invalid(error.to_string()))?;
+    let text = yaml_serde::to_string(&value).map_err(|error| invalid(error.to_string()).caused_by(error))?;
     let mut config = Config::parse(&text)?;
     give_secrets(&mut config, Path::new(MILVUS_SECRETS), &secrets);
     if let Some(section) = &mut config.milvus {

@@ -350,6 +350,11 @@ fn invalid(cause: impl Into<String>) -> Error {
     Error::new(ErrorKind::Request, cause)
 }
 
+/// The same, for an error that says what is wrong.
+fn invalid_from(source: impl std::error::Error + Send + Sync + 'static) -> Error {
+    invalid(source.to_string()).caused_by(source)
+}
+
 /// Completes at Ctrl-C or SIGTERM.
 fn stop_signal() -> Result<impl Future<Output = ()>> {
     take::stop().map_err(|cause| Error::new(ErrorKind::Internal, format!("cannot install signal handlers: {cause}")))

@@ -21,7 +21,7 @@ use eyrie_text::command_name;
 use super::collection::{self, MilvusFlags, SelectionFlags};
 use super::settings::{Moment, Settings, target_bucket};
 use super::whole::renderer;
-use super::{Exit, OrExit, Output, invalid, whole};
+use super::{Exit, OrExit, Output, invalid, invalid_from, whole};
 use crate::progress::Progress;
 use crate::utl::cluster::{Bootstrap, parse_cluster};
 
@@ -425,7 +425,7 @@ impl MetadataFlags {
     fn cluster(&self, dir: &Path, token: &str) -> Result<ClusterTarget> {
         let only = self.name.as_deref().unwrap_or("default");
         let list = self.initial_cluster.clone().unwrap_or_else(|| format!("{only}={}", ClusterTarget::PEER_URL));
-        let listed = parse_cluster(&list).map_err(|error| invalid(error.to_string()))?;
+        let listed = parse_cluster(&list).map_err(invalid_from)?;
         let all = self.name.is_none() && listed.len() > 1;
         if all && self.wal_dir.is_some() {
             return Err(invalid("--wal-dir applies to a single member").advise("select the member with --name"));
@@ -443,7 +443,7 @@ impl MetadataFlags {
             }
             let urls = listed.get(&name).map(|urls| urls.join(",")).unwrap_or_default();
             let urls = self.initial_advertise_peer_urls.clone().filter(|_| !all).unwrap_or(urls);
-            let bootstrap = Bootstrap::new(&name, &list, &urls, token).map_err(|error| invalid(error.to_string()))?;
+            let bootstrap = Bootstrap::new(&name, &list, &urls, token).map_err(invalid_from)?;
             let data_dir = if all { dir.join(&name) } else { dir.to_owned() };
             let wal_dir = self.wal_dir.clone();
             write.push(MemberTarget { name, member: bootstrap.me, data_dir, wal_dir });

@@ -16,7 +16,7 @@ use eyrie_restore::collection::RestorePoint;
 use eyrie_text::{ArchiveFlags, command_name};
 
 use super::protection::Advisor;
-use super::{Output, invalid};
+use super::{Output, invalid, invalid_from};
 
 /// The flags that every command has.
 #[derive(clap::Args)]
@@ -347,7 +347,7 @@ impl Settings {
 /// A bucket that is not in the configuration, with its storage settings from a file.
 pub(super) fn other_bucket(address: &str, settings: Option<&Path>) -> Result<BucketConfig> {
     BucketUrl::parse(address)?;
-    crate::mirror::config(address, settings, None).map_err(|error| invalid(error.to_string()).caused_by(error))
+    crate::mirror::config(address, settings, None).map_err(invalid_from)
 }
 
 /// A new bucket for Milvus: with its own settings if given, else with those of the old one if both are of the same type.

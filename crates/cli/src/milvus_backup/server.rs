@@ -36,9 +36,8 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) async fn run(&self, context: &Context) -> Result<i32, Error> {
-        let wrong = |why: String| Error::new(ErrorKind::Request, why);
         let token = self.token_file.clone().map(|file| SecretSource::File(file).resolve()).transpose();
-        let token = token.map_err(|error| wrong(error.cause))?;
+        let token = token.map_err(|error| Error::new(ErrorKind::Request, error.cause))?;
         if token.is_none() && !self.address.is_loopback() && !self.insecure_no_token {
             let what = format!("without a token, anyone who can reach {} could delete every backup", self.address);
             let next = "pass --token-file FILE, or --insecure-no-token if only trusted clients can reach the address";
@@ -54,7 +53,7 @@ impl Server {
         let address = SocketAddr::new(self.address, self.port);
         let listener = Listener::bind(address, certificate).await.map_err(|why| {
             let is_address = matches!(why, ListenError::Address { .. });
-            wrong(why.to_string()).advise(if is_address {
+            Error::invalid(why).advise(if is_address {
                 "choose another port with -p"
             } else {
                 "use PEM files for --tls-cert and --tls-key"

@@ -17,7 +17,7 @@ use eyrie_server::Server;
 use tokio::task::JoinHandle;
 
 use super::{Open, messages};
-use crate::backup::{invalid, stop_signal};
+use crate::backup::{invalid, invalid_from, stop_signal};
 use crate::progress::Progress;
 use crate::{local_store, notify};
 
@@ -130,8 +130,8 @@ async fn listen(flags: &Open) -> Result<(TcpListener, SocketAddr, Listener)> {
     })?;
     let tls = flags.cert_file.as_deref().zip(flags.key_file.as_deref());
     let listener = Listener::bind(flags.listen_s3, tls).await.map_err(|cause| match tls {
-        Some(_) => invalid(cause.to_string()).advise("check --listen-s3, --cert-file and --key-file"),
-        None => invalid(cause.to_string()).advise("pass --listen-s3 127.0.0.1:0 to use a free port"),
+        Some(_) => invalid_from(cause).advise("check --listen-s3, --cert-file and --key-file"),
+        None => invalid_from(cause).advise("pass --listen-s3 127.0.0.1:0 to use a free port"),
     })?;
     Ok((reserved, etcd, listener.allow_other_sites(flags.allow_other_sites)))
 }

@@ -10,7 +10,7 @@ use eyrie_restore::whole::{ClusterTarget, MemberTarget};
 use eyrie_text::command_name;
 
 use crate::backup::settings::{Settings, or_found};
-use crate::backup::{DONE, invalid};
+use crate::backup::{DONE, invalid, invalid_from};
 use crate::progress::{self, Progress};
 use crate::utl::cluster::Bootstrap;
 
@@ -34,10 +34,7 @@ impl RecoverWorker {
 
         let mut config = self.settings.config()?;
         let text = self.settings.config_file().and_then(|file| std::fs::read_to_string(file).ok()).unwrap_or_default();
-        order
-            .locations
-            .check(&text)
-            .map_err(|error| invalid(error.cause().to_owned()).advise(error.next_step().to_owned()))?;
+        order.locations.check(&text)?;
         if let Some(section) = &mut config.milvus {
             section.address = section.address.take().or_else(|| order.address.clone());
         }
@@ -67,8 +64,7 @@ fn read_order() -> Result<Order> {
 }
 
 fn cluster_target(member: &Member, cluster: &str, token: &str, format: StoreFormat) -> Result<ClusterTarget> {
-    let bootstrap =
-        Bootstrap::new(&member.name, cluster, &member.peer_urls, token).map_err(|error| invalid(error.to_string()))?;
+    let bootstrap = Bootstrap::new(&member.name, cluster, &member.peer_urls, token).map_err(invalid_from)?;
     let target = MemberTarget {
         name: member.name.clone(),
         member: bootstrap.me,
