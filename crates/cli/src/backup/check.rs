@@ -16,7 +16,7 @@ use super::{DONE, Exit, FAILED, OrExit, Output, protection};
 use crate::output::out;
 
 /// The first word of the output if the backup works, and only waits for a restored Milvus.
-pub(super) const WAITING: &str = "WAITING";
+const WAITING: &str = "WAITING";
 /// The first words if the store may have a receipt that this command cannot see.
 const ARCHIVE_ONLY: &str = "OK for the archive only";
 
@@ -34,6 +34,9 @@ pub(super) struct Check {
     max_row_age: Option<Period>,
     #[command(flatten)]
     output: Output,
+    /// For `init`: succeed while the backup only waits for a restored Milvus, and omit a plain OK
+    #[arg(long, hide = true)]
+    for_init: bool,
 }
 
 impl Check {
@@ -47,11 +50,7 @@ impl Check {
         let limits = CheckLimits { max_age: self.max_age, max_row_age: self.max_row_age };
         let mut found = find_problems(&config, (&reading, &verdict), limits, now);
         found.extend(unusable.clone().map(Problem::FilesUnusable));
-        for problem in &mut found {
-            if let Problem::DrillFailed { detail, .. } = problem {
-                *detail = add_typed_flags(detail);
-            }
-        }
+        found.iter_mut().for_each(complete_commands);
         // a recovery usually takes longer than the limit of the age
         let is_only_old =
             found.iter().all(|problem| matches!(problem, Problem::Behind { .. } | Problem::RowsBehind(_)));
@@ -88,7 +87,9 @@ impl Check {
             [Problem::WrongRows(wrong)] if wrong.is_waiting() => format!("{WAITING}: {wrong}"),
             _ => format!("FAILED: {}", problems.join("; ")),
         };
-        let page = format!("{headline}\n{text}");
+        let is_waiting = matches!(&found[..], [Problem::WrongRows(wrong)] if wrong.is_waiting());
+        let is_plain = found.is_empty() && lost_writes.is_empty() && !is_archive_only && queue_loss.is_none();
+        let page = if self.for_init && is_plain { text } else { format!("{headline}\n{text}") };
         let names = read_names(&config, &reading.catalog, &page).await.unwrap_or_default();
         match self.output {
             Output::Json => {
@@ -105,7 +106,14 @@ impl Check {
             }
             Output::Text => out(&fill_in_names(&page, &names)),
         }
-        Ok(if problems.is_empty() { DONE } else { FAILED })
+        Ok(if problems.is_empty() || (self.for_init && is_waiting) { DONE } else { FAILED })
+    }
+}
+
+/// The archive stores commands without the user's flags.
+fn complete_commands(problem: &mut Problem) {
+    if let Problem::DrillFailed { detail, .. } = problem {
+        *detail = add_typed_flags(detail);
     }
 }
 

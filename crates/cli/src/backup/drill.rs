@@ -18,6 +18,9 @@ use super::whole::renderer;
 use super::{DONE, Exit, FAILED, OrExit, Output, REFUSED, invalid, stop_signal};
 use crate::progress::Progress;
 
+/// Begins each line of progress.
+pub(super) const PROGRESS_LABEL: &str = "drill";
+
 #[derive(clap::Args)]
 #[command(after_help = "\
 A drill of the newest point in time also compares some loaded collections with the running Milvus.
@@ -72,6 +75,9 @@ pub(super) struct Drill {
     no_record: bool,
     #[command(flatten)]
     output: Output,
+    /// For `init`: print only the verdict of a plain success
+    #[arg(long, hide = true)]
+    for_init: bool,
 }
 
 impl Drill {
@@ -79,7 +85,7 @@ impl Drill {
         let (archive, request) = self.open().or_refuse(self.output)?;
         // its child processes end when it is dropped
         let drilled = async {
-            let reporter = Progress::new("drill", self.output).scoped();
+            let reporter = Progress::new(PROGRESS_LABEL, self.output).scoped();
             tokio::select! {
                 () = stop_signal()? => Err(invalid("the drill was interrupted").advise("run the same command again")),
                 drilled = drill::drill(&archive, &request, &reporter) => drilled,
@@ -90,7 +96,9 @@ impl Drill {
         let not_recorded = recorded.err().map(|error| error.to_string());
 
         let event = json!({"event": "drilled", "report": report, "not_recorded": not_recorded});
-        self.output.print(&event, &report.to_string());
+        let page = report.to_string();
+        let is_brief = self.for_init && report.is_plain_success();
+        self.output.print(&event, if is_brief { page.split_inclusive('\n').next().unwrap_or(&page) } else { &page });
         if let (Some(why), Output::Text) = (not_recorded, self.output) {
             eprintln!("Result not recorded in the catalog: {why}");
         }

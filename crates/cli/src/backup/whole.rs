@@ -8,7 +8,7 @@ use eyrie_restore::render::{Operation, Renderer};
 use eyrie_restore::whole::{Invocation, PreparedRestore, Request, RestorePlan, prepare};
 use serde_json::json;
 
-use super::init::KEY_FILE;
+use super::init::{FOR_INIT, KEY_FILE};
 use super::settings::Settings;
 use super::{DONE, Exit, OrExit, Output};
 use crate::output::{describe_error, is_verbose, out};
@@ -37,7 +37,7 @@ pub(super) fn invocation(
 
 /// The renderer for this process's command line, which is `… backup VERB FLAG…`.
 pub(super) fn renderer(operation: Operation) -> Renderer {
-    let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
+    let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).filter(|word| word != FOR_INIT);
     Renderer::new(operation, words.skip_while(|word| word != operation.verb()).skip(1))
 }
 

@@ -40,6 +40,8 @@ const OWN_IMAGE: &str = match option_env!("EYRIE_IMAGE") {
     Some(name) if !name.is_empty() => name,
     _ => "eyrie:latest",
 };
+/// The hidden flag with which `check` and `drill` decide what `init` needs of their results.
+pub(super) const FOR_INIT: &str = "--for-init";
 const NOT_INSTALLED: &str = "No agent was installed or changed";
 const INCOMPLETE: &str =
     "The installation is incomplete, and MILVUS IS NOT PROTECTED YET. Run the same command again to continue";

@@ -4,12 +4,13 @@ use std::time::{Duration, Instant};
 
 use eyrie_platform::init::config::IDENTITY;
 use eyrie_platform::init::{AgentFiles, AgentState, Site};
-use eyrie_platform::{Error, ErrorKind, Result};
+use eyrie_platform::{Error, ErrorKind, Output, Result};
 use eyrie_repository::wording::duration;
 use eyrie_text::{command, command_name};
 use serde_json::Value;
 
-use super::inside;
+use super::{FOR_INIT, inside};
+use crate::backup::drill::PROGRESS_LABEL;
 use crate::output::{is_verbose, line};
 
 /// Time without progress after which the wait ends. It covers the pull of an image, and the minute for which a new
@@ -25,7 +26,6 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 /// The state of the alarms that are about the source's health, and not about its backup.
 const SOURCE_ALARM: &str = "cluster_critical";
 
-const DRILL_SUCCEEDED: &str = "The drill succeeded.";
 const NOT_PROTECTED: &str = "The agent is installed, but MILVUS IS NOT PROTECTED YET";
 
 pub(super) struct Outcome {
@@ -62,7 +62,7 @@ impl Copying {
 /// An earlier drill counts only for an agent that was running already, and not for one that `is_new`.
 pub(super) fn verify(site: &dyn Site, files: &AgentFiles, is_new: bool) -> Result<Outcome> {
     let (status, verdict) = wait_for_point(site, files)?;
-    line(&indent("Backup", verdict.trim_start_matches("OK\n")));
+    line(&indent("Backup", &verdict));
 
     let has_key = files.secrets.contains_key(IDENTITY);
     let was_tested = !is_new && status["last_drill"]["ok"] == true;
@@ -70,7 +70,7 @@ pub(super) fn verify(site: &dyn Site, files: &AgentFiles, is_new: bool) -> Resul
         line("Drill     the last test restore succeeded");
         status
     } else if has_key {
-        drill(site)?;
+        drill(site, status["has_for_init"] == true && !is_verbose())?;
         wait_for_drill_result(site, files)?
     } else {
         status
@@ -111,7 +111,6 @@ fn warn_of_clear_data(status: &Value) -> Option<String> {
 
 /// Returns the agent's status, and the output of `check`.
 fn wait_for_point(site: &dyn Site, files: &AgentFiles) -> Result<(Value, String)> {
-    let config = site.layout().config.to_string_lossy();
     let (mut progress_at, mut copying, mut shown) = (Instant::now(), Copying::default(), String::new());
     let (mut alarm_at, mut shown_at): (Option<Instant>, Option<Instant>) = (None, None);
     loop {
@@ -140,13 +139,11 @@ fn wait_for_point(site: &dyn Site, files: &AgentFiles) -> Result<(Value, String)
         let pending = match pending {
             Some(pending) => pending,
             // the archive itself must confirm what the agent says
-            None => match site.eyrie().output(&["backup", "check", "--config", &config], b"")? {
-                checked if checked.code == Some(0) => return Ok((status, checked.stdout)),
-                // after a restore, the agent starts before Milvus
-                checked if checked.stdout.starts_with(crate::backup::check::WAITING) => {
-                    return Ok((status, checked.stdout));
+            None => match check_archive(site, status["has_for_init"] == true)? {
+                (true, checked) => return Ok((status, checked.stdout)),
+                (false, checked) => {
+                    checked.stdout.lines().next().map_or_else(|| checked.error_summary(), str::to_owned)
                 }
-                checked => checked.stdout.lines().next().map_or_else(|| checked.error_summary(), str::to_owned),
             },
         };
 
@@ -166,6 +163,18 @@ fn wait_for_point(site: &dyn Site, files: &AgentFiles) -> Result<(Value, String)
         }
         std::thread::sleep(POLL);
     }
+}
+
+/// Runs `check`. It also passes while the backup only waits for Milvus: after a restore, the agent starts first.
+fn check_archive(site: &dyn Site, has_for_init: bool) -> Result<(bool, Output)> {
+    let config = site.layout().config.to_string_lossy();
+    let mut args = vec!["backup", "check", "--config", &config];
+    args.extend(has_for_init.then_some(FOR_INIT));
+    let checked = site.eyrie().output(&args, b"")?;
+
+    // an agent of an earlier release says that only in its first word
+    let is_waiting = !has_for_init && checked.stdout.starts_with("WAITING");
+    Ok((checked.code == Some(0) || is_waiting, checked))
 }
 
 /// What keeps this status from being that of a complete and current backup.
@@ -207,41 +216,25 @@ fn critical_states(status: &Value) -> impl Iterator<Item = &str> {
     alarms.filter(|alarm| alarm["level"] == "critical").map(|alarm| alarm["state"].as_str().unwrap_or_default())
 }
 
-fn drill(site: &dyn Site) -> Result<()> {
+fn drill(site: &dyn Site, is_brief: bool) -> Result<()> {
     let layout = site.layout();
     let (config, identity) = (layout.config.display().to_string(), layout.secrets.join(IDENTITY).display().to_string());
-    let args = ["backup", "drill", "--config", config.as_str(), "--identity", identity.as_str()];
+    let mut args = vec!["backup", "drill", "--config", config.as_str(), "--identity", identity.as_str()];
+    args.extend(is_brief.then_some(FOR_INIT));
     // its progress also keeps the connection of `exec` from being closed as idle
     let show = |text: &str| {
-        if let Some(progress) = text.strip_prefix("drill: ") {
+        if let Some((PROGRESS_LABEL, progress)) = text.split_once(": ") {
             line(&format!("Waiting   test restore: {progress}"));
         }
     };
     let drilled = site.eyrie().stream(&args, b"", show)?;
-    let is_brief = drilled.code == Some(0) && !is_verbose();
-    line(&indent("Drill", &if is_brief { remove_details(&drilled.stdout) } else { drilled.stdout.clone() }));
+    line(&indent("Drill", &drilled.stdout));
     if drilled.code == Some(0) {
         return Ok(());
     }
     Err(Error::new(ErrorKind::Failed, format!("the drill (test restore) failed: {}", drilled.error_summary()))
         .safe(NOT_PROTECTED)
         .advise("fix the cause above, then run the same command again"))
-}
-
-/// Removes the indented lines below an unqualified success. Warnings stay, and so does a report with another verdict
-/// or with an unresolved failure of an earlier drill.
-fn remove_details(report: &str) -> String {
-    if report.contains("`check` still fails") {
-        return report.to_owned();
-    }
-
-    let mut kept: Vec<&str> = Vec::new();
-    for text in report.lines() {
-        if kept.last() != Some(&DRILL_SUCCEEDED) || !text.starts_with(' ') {
-            kept.push(text);
-        }
-    }
-    kept.join("\n")
 }
 
 /// The agent reads the result from the archive, and only then ends the alarm of an earlier drill.
@@ -282,21 +275,17 @@ fn indent(label: &str, text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser;
     use eyrie_test_support::{assert_says, phrase};
     use serde_json::json;
 
     use super::*;
 
     #[test]
-    fn only_the_details_of_an_unqualified_success_are_removed() {
-        let report = "WARNING: first.\n  Next: act.\nThe drill succeeded.\n  restored: 7\n    birds\nWARNING: last.\n";
-        assert_eq!(remove_details(report), "WARNING: first.\n  Next: act.\nThe drill succeeded.\nWARNING: last.");
-
-        let qualified = "The drill succeeded, but NO COLLECTION WAS COMPARED.\n  birds: not loaded";
-        assert_eq!(remove_details(qualified), qualified);
-
-        let unresolved = "The drill succeeded.\n  Checked: 7 keys.\n  `check` still fails: birds differed";
-        assert_eq!(remove_details(unresolved), unresolved);
+    fn check_and_drill_accept_the_flag_for_init() {
+        for command in ["check", "drill"] {
+            assert!(crate::backup::Arguments::try_parse_from(["backup", command, FOR_INIT]).is_ok(), "{command}");
+        }
     }
 
     #[test]
