@@ -7,7 +7,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::{memory, notify, open_files};
+use crate::{Exit, memory, notify, open_files};
 
 /// A member without a quorum after this time logs a warning.
 const QUORUM_SOON: Duration = Duration::from_secs(10);
@@ -45,27 +45,18 @@ impl Signals {
 ///
 /// Afterwards the process ends by the same signal, as its parent expects. The first process of a container exits with 0
 /// instead. A member without data checks `archive` before it founds a cluster.
-pub(crate) fn until_signal(config: &Config, archive: Option<Box<ArchiveCheck>>, on_phase: impl Fn(Moment)) -> i32 {
-    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => return failed(&format!("cannot start the signal thread: {error}")),
-    };
-    let mut signals = match runtime.block_on(async { Signals::catch() }) {
-        Ok(signals) => signals,
-        Err(error) => return failed(&format!("cannot install signal handlers: {error}")),
-    };
+pub(crate) fn until_signal(config: &Config, archive: Option<Box<ArchiveCheck>>, on_phase: impl Fn(Moment)) -> Exit {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| failed(&format!("cannot start the signal thread: {error}")))?;
+    let signals = runtime.block_on(async { Signals::catch() });
+    let mut signals = signals.map_err(|error| failed(&format!("cannot install signal handlers: {error}")))?;
     let config = &for_this_process(config);
     let mut damage: Option<String> = None;
     let mut starting = Some(notify::extend_timeout());
-    if let Err(code) = runtime.block_on(prepare(config, archive, &mut signals)) {
-        return code;
-    }
+    runtime.block_on(prepare(config, archive, &mut signals))?;
 
     let (server, ended) = loop {
-        let server = match Server::start_after(config, damage.as_deref()) {
-            Ok(server) => server,
-            Err(error) => return failed(&error.to_string()),
-        };
+        let server = Server::start_after(config, damage.as_deref()).map_err(|error| failed(&error.to_string()))?;
         let ready = || {
             log::info!("ready to serve client requests");
             // Only once, even if the member is rebuilt in between.
@@ -97,14 +88,14 @@ pub(crate) fn until_signal(config: &Config, archive: Option<Box<ArchiveCheck>>, 
         Err(why) => {
             log::fatal!("fatal error; all acknowledged writes are in the WAL", "error" = why);
             let _ = server.stop();
-            1
+            Err(1)
         }
-        Ok(number) => stop(server, number, on_phase, &runtime, &mut signals),
+        Ok(number) => Ok(stop(server, number, on_phase, &runtime, &mut signals)),
     }
 }
 
-/// Prepares the data directory, which may wait for other members. The error is the exit code.
-async fn prepare(config: &Config, archive: Option<Box<ArchiveCheck>>, signals: &mut Signals) -> Result<(), i32> {
+/// Prepares the data directory, which may wait for other members.
+async fn prepare(config: &Config, archive: Option<Box<ArchiveCheck>>, signals: &mut Signals) -> Exit<()> {
     let (done, prepared) = tokio::sync::oneshot::channel();
     let config = config.clone();
     // Not a blocking task: the runtime would wait for it at its end.

@@ -39,7 +39,6 @@ impl Usage {
 
     fn text(&self, report: &UsageReport) -> String {
         let usage = &report.usage;
-
         let mut page = format!(
             "{}: {} in {}\n",
             report.bucket,

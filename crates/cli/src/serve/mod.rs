@@ -68,7 +68,7 @@ pub(crate) fn run(program: &str, args: Vec<OsString>) -> Exit {
     if backup_config.is_some() && !config.auto_membership {
         log::warn!("--backup-config-file has no effect without --auto-membership");
     }
-    Ok(run::until_signal(&config, backup_config.map(|file| archive::check_of(file.into())), |_| {}))
+    run::until_signal(&config, backup_config.map(|file| archive::check_of(file.into())), |_| {})
 }
 
 fn end(program: &str, stop: Stop) -> i32 {

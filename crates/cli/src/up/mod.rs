@@ -86,11 +86,11 @@ pub(crate) fn run(program: &str, args: Vec<OsString>) -> Exit {
         }
         Moment::Stopped => output::line(&format!("Stopped. The data is kept in {}.", options.data.display())),
     });
-    if code != 0 {
+    if let Ok(1..) | Err(1..) = code {
         eprintln!("{}", last_error(&log_file));
         eprintln!("See {} for details.", log_file.display());
     }
-    Ok(code)
+    code
 }
 
 /// Checks that an address is free. Port 0 is replaced by a free one, so that it can be printed.

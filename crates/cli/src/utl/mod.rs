@@ -31,14 +31,6 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
     }
 }
 
-fn version(_: &Parsed) -> CommandResult {
-    ETCDUTL.print_version()
-}
-
-fn completion(parsed: &Parsed) -> CommandResult {
-    ETCDUTL.print_completion(parsed)
-}
-
 fn backup(_: &Parsed) -> CommandResult {
     Err(Failure::error(
         "backup copies the old v2 store, which this program does not have. Save a snapshot from the running server \

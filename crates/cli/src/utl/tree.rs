@@ -3,7 +3,7 @@
 use eyrie_ctl::cli::{self, Flag, Layout, Parsed, Program};
 use eyrie_ctl::exit::CommandResult;
 
-use super::{backup, completion, defrag, hashkv, migrate, rescue, restore, save, snapshot, version};
+use super::{backup, defrag, hashkv, migrate, rescue, restore, save, snapshot};
 
 /// The function that runs a command.
 type Run = fn(&Parsed) -> CommandResult;
@@ -30,7 +30,7 @@ static COMMANDS: [Command; 9] = [
         ..Command::new("backup", "", "[legacy] offline backup of etcd directory")
     },
     Command {
-        run: Some(completion),
+        run: Some(|parsed| ETCDUTL.print_completion(parsed)),
         ..Command::new("completion", "<bash|zsh|fish|powershell>", "Prints a completion script for a shell")
     },
     Command {
@@ -64,7 +64,7 @@ static COMMANDS: [Command; 9] = [
         )
     },
     Command { children: &SNAPSHOT, ..Command::new("snapshot", "", "Manages etcd node snapshots") },
-    Command { run: Some(version), ..Command::new("version", "", "Prints the version of etcdutl") },
+    Command { run: Some(|_| ETCDUTL.print_version()), ..Command::new("version", "", "Prints the version of etcdutl") },
 ];
 
 static BACKUP: [Flag; 5] = [

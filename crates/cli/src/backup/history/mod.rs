@@ -78,7 +78,6 @@ pub(super) struct History {
 /// Prints entries.
 struct Printer {
     output: Output,
-
     count: u64,
     drops: Drops,
     /// `None` while new changes are followed without an end.

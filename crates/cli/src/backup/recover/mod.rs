@@ -23,7 +23,7 @@ use serde_json::json;
 
 use super::init::{KEY_FILE, find_project};
 use super::settings::{Settings, identities};
-use super::{DONE, Exit, FAILED, OrExit, Output, print_error};
+use super::{DONE, Exit, FAILED, OrExit, Output};
 use crate::progress::workers::WorkerOutput;
 
 #[derive(clap::Args)]
@@ -173,7 +173,8 @@ impl Recover {
             }
             return Err(error);
         }
-        Ok(self.execute(&mut recovery, journal, &output))
+        let (Ok(code) | Err(code)) = self.execute(&mut recovery, journal, &output);
+        Ok(code)
     }
 
     fn report_intact(&self, count: usize) -> i32 {
@@ -187,24 +188,17 @@ impl Recover {
         DONE
     }
 
-    fn execute(&self, recovery: &mut Recovery<'_>, journal: Journal, output: &WorkerOutput) -> i32 {
+    fn execute(&self, recovery: &mut Recovery<'_>, journal: Journal, output: &WorkerOutput) -> Exit {
         let executed = recovery.execute(journal.clone());
         output.finish();
-        let report = match executed {
-            Ok(report) => report,
-            Err(error) => {
-                let safe = "The recovery is unfinished, and Milvus may be stopped. Any data that was deleted is in \
-                    the archive";
-                return print_error(self.output, &error.safe(safe).or_advise("run the same command again"), FAILED);
-            }
-        };
+        let safe = "The recovery is unfinished, and Milvus may be stopped. Any data that was deleted is in the archive";
+        let again = "run the same command again";
+        let report = executed.map_err(|error| error.safe(safe).or_advise(again)).or_fail(self.output)?;
+
         recovery.release_point(&journal);
         self.output.print(&json!({"event": "done", "done": report}), &format!("\n{report}"));
-        match recovery.site.delete_journal() {
-            Ok(()) if report.ok => DONE,
-            Ok(()) => FAILED,
-            Err(error) => print_error(self.output, &error.or_advise("run the same command again"), FAILED),
-        }
+        recovery.site.delete_journal().map_err(|error| error.or_advise(again)).or_fail(self.output)?;
+        Ok(if report.ok { DONE } else { FAILED })
     }
 
     fn confirm(&self) -> Result<()> {
