@@ -23,7 +23,6 @@ use eyrie_text::plural;
 use serde_json::json;
 
 use crate::Exit;
-
 use crate::progress::{Output, Progress, ScopedReporter};
 
 /// Success.
@@ -224,7 +223,7 @@ impl Context {
             (false, []) => String::new(),
             (_, roots) => format!(
                 "  (no Milvus objects here, but below {}: correct milvus.storage.rootPath, or minio.rootPath \
-                         in a version 1 configuration)",
+                 in a version 1 configuration)",
                 roots.join(", ")
             ),
         };
@@ -236,7 +235,7 @@ impl Context {
         for folder in &seen.left {
             page += &format!(
                 "Left      {folder} in Milvus's storage: temporary copies of an active or interrupted restore; running the same \
-                         restore again deletes them. If no restore is active, they can be deleted manually\n"
+                 restore again deletes them. If no restore is active, they can be deleted manually\n"
             );
         }
         let verdict = if empty.is_empty() { "Success!" } else { "!!! Milvus root path is empty !!! " };
