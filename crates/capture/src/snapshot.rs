@@ -10,12 +10,11 @@ use eyrie_archive::limits::COLLECTIONS_NAMED_MAX;
 use eyrie_archive::record::{
     self, AuthState, Collection, FullTaken, MemberDigest, MilvusSummary, StoredSetup, Unflushed,
 };
-use eyrie_archive::{Revision, TimelineId, UnixMillis, names};
+use eyrie_archive::{Revision, Sha256, TimelineId, UnixMillis, names};
 use eyrie_milvus::census::Census;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::{Identities, Recipients};
 use eyrie_object_storage::ids;
-use eyrie_repository::archive::catalog::sha;
 use eyrie_repository::archive::setup::Setup;
 use eyrie_repository::archive::upload;
 use eyrie_repository::config::Config;
@@ -167,7 +166,7 @@ impl BackupJob {
         let name = |wrap| names::full(timeline, revision, &nonce, wrap);
         let sent = move |bytes| reporter.report(Event::FullStoring { bytes, of });
         let packed = upload::file(self.bucket(), &self.seal_to, name, full.downloaded.reader()?, sent).await?;
-        if packed.plain.sha256 != sha(full.downloaded.sha256) {
+        if packed.plain.sha256 != Sha256(full.downloaded.sha256) {
             return Err(Error::new(ErrorKind::Internal, "the temporary snapshot file changed during its upload"));
         }
         let members = full.comparison.same.iter().map(|digest| MemberDigest {
@@ -183,7 +182,7 @@ impl BackupJob {
             raft_term: full.downloaded.member.term.0,
             keys: full.downloaded.key_count,
             milvus_roots: Some(full.milvus.roots.clone()),
-            end: full.end.map(sha),
+            end: full.end.map(Sha256),
             members: members.collect(),
             plain: packed.plain,
             stored: packed.stored,

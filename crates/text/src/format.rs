@@ -28,6 +28,10 @@ pub fn plural(count: u64, noun: &str) -> String {
     }
 }
 
+/// The line below a list of collections in which [`plural_range`] has given a range of rows.
+pub const ROW_RANGES_NOTE: &str =
+    "  Some counts are ranges, because Milvus has yet to apply recent deletes and upserts.";
+
 /// A count that may be known only within a range, with its noun: `3 rows`, or `1 to 3 rows`.
 pub fn plural_range(count: &std::ops::RangeInclusive<u64>, noun: &str) -> String {
     let most = plural(*count.end(), noun);

@@ -122,6 +122,12 @@ impl DrillReport {
         damage.into_iter().chain(addenda).map(RecordBody::Verified).chain([RecordBody::Drilled(drilled)]).collect()
     }
 
+    /// Whether the drill succeeded without a warning or a qualification, so that its verdict says enough.
+    pub fn is_plain_success(&self) -> bool {
+        let has_compared_none = self.comparison.as_ref().is_some_and(ComparisonReport::has_compared_none);
+        self.ok && self.warnings.is_empty() && !has_compared_none && self.find_unresolved().is_none()
+    }
+
     /// The result of a successful drill on one line.
     fn summary(&self) -> String {
         let rows =
@@ -232,6 +238,21 @@ fn write_rows(f: &mut fmt::Formatter<'_>, rows: &RowsPlan) -> fmt::Result {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_an_unqualified_success_is_plain() {
+        let plain = DrillReport { ok: true, ..DrillReport::default() };
+        assert!(plain.is_plain_success());
+
+        let mut warned = plain.clone();
+        warned.warnings.push(Warning::OnlyMetadata);
+        let mut uncompared = plain.clone();
+        uncompared.comparison.insert(ComparisonReport::default()).all_collections = 1;
+        let unresolved = DrillReport { turn: Some(ComparisonTurn { last: 7, differing: [7].into() }), ..plain };
+        for report in [DrillReport::default(), warned, uncompared, unresolved] {
+            assert!(!report.is_plain_success(), "{report}");
+        }
+    }
 
     #[test]
     fn the_verdict_comes_before_the_warnings_and_the_possible_loss() {

@@ -257,8 +257,8 @@ pub(crate) fn start_tail(backup: BackupJob) -> (TailHandle, impl Future<Output =
     let (handle, mut commands) = commands::channel();
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let tail = tokio::spawn(async move {
-        let stop = async { drop(stopped.await) };
-        backup.run_with(Until::Stopped, &OpenOptions::default(), Some(&mut commands), stop).await
+        let mut stop = futures::FutureExt::boxed(async { drop(stopped.await) });
+        backup.run_with(Until::Stopped, &OpenOptions::default(), Some(&mut commands), &mut stop).await
     });
     let finish = async move {
         stop.send(()).unwrap();

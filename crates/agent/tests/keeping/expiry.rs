@@ -11,7 +11,7 @@ use eyrie_archive::{
     Catalog, Completeness, PointInTime, Policy, RecordBody, Revision, Seq, Sha256, StoredPath, TimelineId, names,
 };
 use eyrie_capture::maintenance::expire::{self, ExpiryResult, Survey, delete, expire, prepare};
-use eyrie_capture::maintenance::verify::{CheckDepth, Options, verify};
+use eyrie_capture::maintenance::verify::{CheckDepth, verify};
 use eyrie_object_storage::bucket::{Action, Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use eyrie_repository::progress::Reporter;
@@ -70,8 +70,7 @@ fn data(contents: &BTreeMap<String, Bytes>) -> BTreeSet<String> {
 
 /// Checks that the archive is complete and has no leftover files; returns its content.
 async fn settled(bucket: &Bucket) -> (BTreeSet<String>, Catalog) {
-    let options = Options { check_depth: CheckDepth::Data, ..Options::default() };
-    let report = verify(&Archive::of(bucket), &options, &Reporter::none()).await.unwrap();
+    let report = verify(&Archive::of(bucket), CheckDepth::Data, &Reporter::none()).await.unwrap();
     assert!(report.is_well(), "{report:#?}");
     let catalog = Archive::of(bucket).read_catalog().await.unwrap().whole().unwrap();
     let left = prepare(&Archive::of(bucket), &catalog, &policy()).await.unwrap();
@@ -130,8 +129,7 @@ async fn killed_at_any_call_the_next_run_does_the_rest() {
                 "dead at call {call}, and nobody noticed"
             );
             // everything that is still referenced is intact, whatever was deleted
-            let options = Options { check_depth: CheckDepth::Data, ..Options::default() };
-            let report = verify(&Archive::of(&bucket), &options, &Reporter::none()).await.unwrap();
+            let report = verify(&Archive::of(&bucket), CheckDepth::Data, &Reporter::none()).await.unwrap();
             assert!(report.is_well(), "{death:?} at call {call}: {report:#?}");
             run(&bucket).await.unwrap();
             assert_eq!(settled(&bucket).await.0, expected, "{death:?} at call {call}");
@@ -169,7 +167,7 @@ async fn locked_files_are_reported_and_tried_again() {
     let outcome = run(&bucket).await.unwrap();
     assert!(outcome.unfinished.is_none() && outcome.deleted == 0 && outcome.left.len() > 10, "{outcome:#?}");
     // readers no longer expect the deleted files
-    assert!(verify(&Archive::of(&bucket), &Options::default(), &Reporter::none()).await.unwrap().is_well());
+    assert!(verify(&Archive::of(&bucket), CheckDepth::Structure, &Reporter::none()).await.unwrap().is_well());
     faults.clear();
     run(&bucket).await.unwrap();
     settled(&bucket).await;

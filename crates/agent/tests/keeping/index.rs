@@ -9,7 +9,7 @@ use eyrie_archive::{
     WriterId, names,
 };
 use eyrie_capture::maintenance::requests;
-use eyrie_capture::maintenance::verify::{CheckDepth, Options, Report, record, verify};
+use eyrie_capture::maintenance::verify::{CheckDepth, Report, verify};
 use eyrie_capture::objects::repair;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
@@ -36,8 +36,7 @@ async fn archive(sample: &mut Sample) {
 }
 
 async fn look(bucket: &Bucket) -> Report {
-    let options = Options { check_depth: CheckDepth::Data, ..Options::default() };
-    verify(&Archive::of(bucket), &options, &Reporter::none()).await.unwrap()
+    verify(&Archive::of(bucket), CheckDepth::Data, &Reporter::none()).await.unwrap()
 }
 
 async fn mended(bucket: &Bucket, keys: &Identities) -> eyrie_repository::Result<(Catalog, Index)> {
@@ -126,7 +125,7 @@ async fn an_object_that_is_lost_with_its_piece_is_missed() {
             // an object in another index file is still in the index, and the verification reports it
             let report = look(&bucket).await;
             let mut writer = Writer::join(&bucket, &OpenOptions::default()).await.unwrap();
-            record(&mut writer, &report).await.unwrap();
+            requests::append_results(&mut writer, report.records()).await.unwrap();
             let damaged = report.damaged_objects();
             assert_eq!(index.len() + usize::from(damaged.is_empty()), 6, "{object}, {piece}");
             assert_eq!(catalog.current().holes.len(), usize::from(damaged.is_empty()), "{object}, {piece}");

@@ -112,8 +112,7 @@ async fn a_daily_verification_lists_old_records_and_a_complete_one_reads_them() 
     archive.age_to(days).await;
     let (counted, calls) = FaultInjector::over(&archive.bucket);
     let find_damage = async |check_depth| -> Vec<String> {
-        let options = verify::Options { check_depth, ..verify::Options::default() };
-        let report = verify::verify(&Archive::of(&counted), &options, &Reporter::none()).await.unwrap();
+        let report = verify::verify(&Archive::of(&counted), check_depth, &Reporter::none()).await.unwrap();
         report.catalog.into_iter().map(|finding| finding.what).collect()
     };
 

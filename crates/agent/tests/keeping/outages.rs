@@ -100,7 +100,7 @@ impl Tail {
             ..OpenOptions::default()
         };
         let (stop, stopped) = oneshot::channel::<()>();
-        let ended = tokio::spawn(resume::follow(backup, options, async { drop(stopped.await) }));
+        let ended = tokio::spawn(resume::follow(backup, options, Box::pin(async { drop(stopped.await) })));
         Self { stop, ended, heard, folder, archive: Bucket::open(&archive).unwrap() }
     }
 

@@ -13,7 +13,7 @@ use eyrie_archive::{
 use eyrie_capture::maintenance::expire::{self, Deleted, ExpiryResult, Survey};
 use eyrie_capture::maintenance::repair_from::{repair_from, repair_pack_contents};
 use eyrie_capture::maintenance::requests;
-use eyrie_capture::maintenance::verify::{CheckDepth, Options, Report, verify};
+use eyrie_capture::maintenance::verify::{CheckDepth, Report, verify};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::mirror::mirror;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
@@ -437,7 +437,7 @@ async fn repair(damaged: &Bucket, other: &Bucket) -> u64 {
 }
 
 async fn check(bucket: &Bucket, check_depth: CheckDepth) -> Report {
-    verify(&Archive::of(bucket), &Options { check_depth, ..Options::default() }, &Reporter::none()).await.unwrap()
+    verify(&Archive::of(bucket), check_depth, &Reporter::none()).await.unwrap()
 }
 
 async fn packs_in_use(bucket: &Bucket) -> BTreeSet<String> {

@@ -8,7 +8,7 @@ use eyrie_archive::{
 use eyrie_capture::maintenance::repair_from::repair_from;
 use eyrie_capture::maintenance::replica::{Copier, CopyReport};
 use eyrie_capture::maintenance::requests;
-use eyrie_capture::maintenance::verify::{CheckDepth, Options, Report, verify};
+use eyrie_capture::maintenance::verify::{CheckDepth, Report, verify};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use eyrie_repository::progress::Reporter;
@@ -375,8 +375,7 @@ pub(super) fn state(catalog: &Catalog, revision: i64) -> Completeness {
 }
 
 async fn check(bucket: &Bucket) -> Report {
-    let options = Options { check_depth: CheckDepth::Data, ..Options::default() };
-    verify(&Archive::of(bucket), &options, &Reporter::none()).await.unwrap()
+    verify(&Archive::of(bucket), CheckDepth::Data, &Reporter::none()).await.unwrap()
 }
 
 pub(super) async fn assert_intact(bucket: &Bucket) -> Report {

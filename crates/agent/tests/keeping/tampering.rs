@@ -8,7 +8,8 @@ use bytes::Bytes;
 use eyrie_archive::record::Depth;
 use eyrie_archive::{Catalog, Link, MissingData, Policy, Revision, RevisionRange};
 use eyrie_capture::maintenance::expire::Survey;
-use eyrie_capture::maintenance::verify::{CheckDepth, Options, Report, record, verify};
+use eyrie_capture::maintenance::requests;
+use eyrie_capture::maintenance::verify::{CheckDepth, Report, verify};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use eyrie_repository::Archive;
@@ -41,9 +42,7 @@ async fn look(bucket: &Bucket, check_depth: CheckDepth) -> Option<Report> {
 }
 
 async fn look_pinned(bucket: &Bucket, check_depth: CheckDepth, pin: Option<Link>) -> Option<Report> {
-    verify(&Archive::of(bucket).expecting(pin), &Options { check_depth, ..Options::default() }, &Reporter::none())
-        .await
-        .ok()
+    verify(&Archive::of(bucket).expecting(pin), check_depth, &Reporter::none()).await.ok()
 }
 
 /// Whether the report mentions this file. An archive that can't be read at all counts as detected.
@@ -67,7 +66,7 @@ async fn a_whole_archive_is_well_and_recorded_as_that() {
         assert!(report.is_well() && report.verdicts.iter().all(|one| one.ok), "{report:#?}");
         assert_eq!((report.chains, report.objects), (2, 3));
         let mut writer = Writer::join(&sample.bucket, &OpenOptions::default()).await.unwrap();
-        record(&mut writer, &report).await.unwrap();
+        requests::append_results(&mut writer, report.records()).await.unwrap();
         let newest = writer.catalog().verifications().last().unwrap();
         assert!(newest.what.ok && newest.what.depth == report.depth);
     }
@@ -170,12 +169,17 @@ async fn an_older_state_of_the_bucket_is_noticed_by_the_pin() {
     let mut sample = archive().await;
     let older = copy_of(&contents(&sample.bucket).await).await;
     sample.cut(41, 50).await;
-    let (options, pin) = (Options::default(), Some(sample.head()));
-    let report = verify(&Archive::of(&older).expecting(pin), &options, &Reporter::none()).await.unwrap();
+    let pin = Some(sample.head());
+    let report = verify(&Archive::of(&older).expecting(pin), CheckDepth::Structure, &Reporter::none()).await.unwrap();
     assert_says!(report.catalog[0].what, "catalog_was_set_back");
     let refusal = Survey::read(&Archive::of(&older).expecting(pin), Policy::default()).await.unwrap_err();
     assert_eq!(refusal.kind, eyrie_repository::ErrorKind::CatalogDamaged);
-    assert!(verify(&Archive::of(&sample.bucket).expecting(pin), &options, &Reporter::none()).await.unwrap().is_well());
+    assert!(
+        verify(&Archive::of(&sample.bucket).expecting(pin), CheckDepth::Structure, &Reporter::none())
+            .await
+            .unwrap()
+            .is_well()
+    );
 }
 
 #[tokio::test]
@@ -199,7 +203,7 @@ async fn what_damage_means_is_reported_and_listed() {
     assert!(report.verdicts.iter().all(|one| one.depth == Depth::Data && !one.ok));
 
     let mut writer = Writer::join(bucket, &OpenOptions::default()).await.unwrap();
-    record(&mut writer, &report).await.unwrap();
+    requests::append_results(&mut writer, report.records()).await.unwrap();
     let listed = Archive::of(bucket).read_catalog().await.unwrap().catalog;
     let stretches = listed.spans().remove(0).stretches;
     // only the first full snapshot is left, and its object is missing
@@ -215,7 +219,7 @@ async fn what_damage_means_is_reported_and_listed() {
     }
     let report = look(bucket, CheckDepth::Data).await.unwrap();
     assert!(report.is_well(), "{report:#?}");
-    record(&mut writer, &report).await.unwrap();
+    requests::append_results(&mut writer, report.records()).await.unwrap();
     let stretches = writer.catalog().spans().remove(0).stretches;
     let RevisionRange::Span(span) = &stretches[0] else { panic!("{stretches:#?}") };
     assert_eq!((span.from.revision, span.to.revision, &span.lacks), (Revision(10), Revision(40), &None));
@@ -235,7 +239,12 @@ async fn the_loss_of_one_file_is_reported_alike_by_every_verification() {
         for _ in 0..2 {
             let report = look(&sample.bucket, CheckDepth::Data).await.unwrap();
             assert_eq!(report.damaged[0].means(), expected);
-            record(&mut Writer::join(&sample.bucket, &OpenOptions::default()).await.unwrap(), &report).await.unwrap();
+            requests::append_results(
+                &mut Writer::join(&sample.bucket, &OpenOptions::default()).await.unwrap(),
+                report.records(),
+            )
+            .await
+            .unwrap();
         }
     }
 }
@@ -281,8 +290,7 @@ async fn damage_is_reported_and_recorded_whichever_other_request_fails() {
         let reporter = Reporter::new(move |_| {
             tokio::task::unconstrained(writing.put(&name, record_bytes.clone())).now_or_never().unwrap().unwrap();
         });
-        let options = Options { check_depth: CheckDepth::Data, ..Options::default() };
-        let report = verify(&Archive::of(&faulty), &options, &reporter).await;
+        let report = verify(&Archive::of(&faulty), CheckDepth::Data, &reporter).await;
         if faults.calls() < call {
             break;
         }
@@ -293,7 +301,7 @@ async fn damage_is_reported_and_recorded_whichever_other_request_fails() {
         reports += 1;
         assert_eq!(report.damaged_objects(), ["files/c"], "call {call}");
         let mut writer = Writer::join(&bucket, &OpenOptions { take_over: true, ..Default::default() }).await.unwrap();
-        record(&mut writer, &report).await.unwrap();
+        requests::append_results(&mut writer, report.records()).await.unwrap();
         assert!(!writer.catalog().protection().newest.unwrap().is_restorable(), "call {call}: {report:#?}");
     }
     assert!(reports > 10, "{reports}");

@@ -5,7 +5,7 @@ use std::time::Duration;
 use eyrie_archive::{Index, Revision};
 use eyrie_capture::maintenance::cost::monthly_costs;
 use eyrie_capture::maintenance::traffic::{MeasuredTraffic, TrafficMeter};
-use eyrie_capture::maintenance::verify::{self, CheckDepth, Options};
+use eyrie_capture::maintenance::verify::{self, CheckDepth};
 use eyrie_capture::objects::Mirror;
 use eyrie_capture::objects::tracker::{History, Known, ObjectTracker};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl, RateLimiter, Traffic};
@@ -80,8 +80,7 @@ async fn the_cost_of_a_month_has_the_requests_to_all_buckets_and_verification_on
         let day_ends_at = Instant::now() + Duration::from_secs(24 * 3600);
         let mut meter = TrafficMeter::begin(&config, Bucket::open(&config.archive).unwrap());
         calls.restart_count();
-        let options = Options { check_depth: CheckDepth::Data, ..Options::default() };
-        verify::verify(&Archive::of(&archive), &options, &Reporter::none()).await.unwrap();
+        verify::verify(&Archive::of(&archive), CheckDepth::Data, &Reporter::none()).await.unwrap();
         Bucket::open(&config.replicas[0].archive).unwrap().put("a", "12345").await.unwrap();
         tokio::time::advance(day_ends_at - Instant::now()).await;
         meter.store().await.unwrap();

@@ -11,7 +11,7 @@ use eyrie_milvus::file_ends::{END_LEN, FileEnd, is_zeroed, parse_log_path};
 use eyrie_milvus::rebuild::is_derived;
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{Bucket, ByteRange, CopyCheck, Created, Reading, Stat, Written};
-use eyrie_object_storage::crypto::{Compress, Recipients, seal_hashed};
+use eyrie_object_storage::crypto::{Compress, Recipients, seal};
 use eyrie_object_storage::ids;
 use eyrie_repository::archive::cut_files::examine_in_bucket;
 use eyrie_repository::archive::download::{self, Check};
@@ -210,7 +210,7 @@ impl Copier {
         }
 
         let plain = futures::stream::iter([Ok::<_, Error>(bytes)]);
-        let sealed = seal_hashed(plain, &self.seal_to, Compress::IfItPays, None).await.map_err(of_upload)?;
+        let sealed = seal(plain, &self.seal_to, Compress::IfItPays, None).await.map_err(of_upload)?;
         let path = names::object_file(&source, None, version, sealed.encoding).map_err(invalid_name)?;
         let file = download::joined(sealed.bytes).await.map_err(of_upload)?;
         let stored = Stored { path, len: file.len() as u64, hash: kind.of(&file), locked_until_ms: None };
@@ -260,9 +260,8 @@ impl Copier {
             let copied =
                 self.to.copy_hashed(&self.from, self.locate(path), target.as_str(), CopyCheck::Hash, hash).await;
             let copied = copied.map_err(|error| self.classify(path, error))?;
-            let hash = copied.hash.ok_or_else(|| inconsistent(format!("{path} has no checksum")))?;
-            let content =
-                Written { len: copied.len, hash, sha256: copied.sha256, crc32c: copied.crc32c, blocks: copied.blocks };
+            let content = copied.content.ok_or_else(|| inconsistent(format!("{path} has no checksum")))?;
+            let content = Written { len: copied.len, ..content };
             return Ok(self.add_proof(describe_unencoded(source, kind, content, target), &copied.source_stat));
         }
 

@@ -341,7 +341,7 @@ impl Run<'_> {
     /// to be stored again.
     pub(super) async fn finish_sweeps(&mut self) -> Result<()> {
         if let Some(problem) = self.writer.take_pin_error() {
-            self.backup.reporter.warn(problem);
+            self.backup.reporter.warn(problem.to_string());
         }
         if self.backup.config.append_only {
             // another process may delete expired objects at any time

@@ -1,7 +1,7 @@
 //! `check`: the verdict on the newest point in time and its age, as an exit code for monitoring.
 
 use eyrie_agent::alarms::{CheckLimits, MOVED_ADVICE, Problem, UNNAMED_ADVICE, WrongRows, find_problems};
-use eyrie_archive::{Catalog, Period, UnixMillis};
+use eyrie_archive::{Catalog, Period, Protection, UnixMillis};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_repository::Archive;
 use eyrie_repository::config::Config;
@@ -90,7 +90,7 @@ impl Check {
         let is_waiting = matches!(&found[..], [Problem::WrongRows(wrong)] if wrong.is_waiting());
         let is_plain = found.is_empty() && lost_writes.is_empty() && !is_archive_only && queue_loss.is_none();
         let page = if self.for_init && is_plain { text } else { format!("{headline}\n{text}") };
-        let names = read_names(&config, &reading.catalog, &page).await.unwrap_or_default();
+        let names = read_names(&config, &reading.catalog).await.unwrap_or_default();
         match self.output {
             Output::Json => {
                 let mut value = protection::machine(&verdict, now);
@@ -104,7 +104,7 @@ impl Check {
                 names.fill_in_json(&mut value);
                 out(&format!("{value}\n"));
             }
-            Output::Text => out(&fill_in_names(&page, &names)),
+            Output::Text => out(&fill_in_names(&page, &verdict, &names)),
         }
         Ok(if problems.is_empty() || (self.for_init && is_waiting) { DONE } else { FAILED })
     }
@@ -166,15 +166,16 @@ fn advise(problem: &Problem) -> Option<String> {
 }
 
 /// Keeps the note on encrypted names only if an ID remains.
-fn fill_in_names(page: &str, names: &CollectionNames) -> String {
+fn fill_in_names(page: &str, verdict: &Protection, names: &CollectionNames) -> String {
     let page = names.fill_in(page);
-    if CollectionNames::are_wanted_in(&page) { page } else { page.replace(protection::ENCRYPTED_NAMES, "") }
+    let has_ids = verdict.unflushed.iter().any(|one| one.collection.name.is_none() && !names.has(one.collection.id));
+    if has_ids { page } else { page.replace(protection::ENCRYPTED_NAMES, "") }
 }
 
-/// The names for the IDs in a text. They are as secret as the archive, so only a user who can read the agent's key gets them.
-async fn read_names(config: &Config, catalog: &Catalog, text: &str) -> Option<CollectionNames> {
+/// The names for the IDs in records. They are as secret as the archive, so only a user who can read the agent's key gets them.
+async fn read_names(config: &Config, catalog: &Catalog) -> Option<CollectionNames> {
     let key = config.console.identity.as_ref().or(config.agent.drill_identity.as_ref());
-    let key = key.filter(|_| CollectionNames::are_wanted_in(text))?;
+    let key = key.filter(|_| CollectionNames::are_wanted_for(catalog))?;
     let archive = Archive::open(config, &Identities::load([key]).ok()?).ok()?;
     Some(CollectionNames::read(config, &archive, catalog).await)
 }

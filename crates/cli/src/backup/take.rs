@@ -104,11 +104,13 @@ impl Writing {
         let mut options = archive.writer_options();
         (options.take_over, options.accept_damage) = (self.take_over, self.accept_damage);
         let done = match mode {
-            Mode::Tail => resume::follow(backup, options, stop).await.map(|done| (done, None)),
+            Mode::Tail => resume::follow(backup, options, Box::pin(stop)).await.map(|done| (done, None)),
             Mode::Take => backup.run(Until::CaughtUp, &options, stop).await.map(|done| (done, None)),
-            Mode::TakeAndFlush => flush::take(&backup, &options, stop).await.map(|(done, flush)| (done, Some(flush))),
+            Mode::TakeAndFlush => {
+                flush::take(&backup, &options, Box::pin(stop)).await.map(|(done, flush)| (done, Some(flush)))
+            }
             Mode::TakeShard(shard) => {
-                let done = backup.run_shard(shard, &options, stop).await;
+                let done = backup.run_shard(shard, &options, Box::pin(stop)).await;
                 progress.finish();
                 return self.print_shard(shard, done);
             }

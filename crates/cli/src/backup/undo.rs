@@ -237,6 +237,7 @@ mod tests {
             rows: [(Fate::Restore, 2)].into(),
             done: [].into(),
             is_reversal: false,
+            proposes_min_rows: false,
             unchanged: 0,
             to_write: 2,
             is_resumed: false,

@@ -6,7 +6,7 @@ use eyrie_archive::Shard;
 use eyrie_archive::catalog::UNKNOWN_RECIPIENT;
 use eyrie_archive::limits::SHARDS_MAX;
 use eyrie_capture::maintenance::repair_from::{repair_from, repair_pack_contents};
-use eyrie_capture::maintenance::verify::{self, CheckDepth, Options, Report, shards};
+use eyrie_capture::maintenance::verify::{self, CheckDepth, Report, shards};
 use eyrie_capture::maintenance::{repair, requests};
 use eyrie_capture::objects::repair::Repaired;
 use eyrie_object_storage::bucket::Bucket;
@@ -85,10 +85,9 @@ impl Verify {
             (false, Some(percent)) => CheckDepth::Sample { percent, seed: seed() },
             (false, None) => CheckDepth::Structure,
         };
-        let options = Options { check_depth, ..Options::default() };
         let progress = Progress::status(self.output);
         let reporter = progress::backup::reporter(&progress);
-        let job = Job { config: &config, archive: &archive, options, reporter };
+        let job = Job { config: &config, archive: &archive, check_depth, reporter };
         if let Some(shard) = self.shard {
             let verified = shards::verify_shard(&archive, shard, &job.reporter).await;
             progress.finish();
@@ -139,7 +138,7 @@ impl Verify {
                 let (result, next) = describe_result(report, next);
                 out(&format!("{result}\n{}{}{}", verdict(report), repair_text(repairs), text(archive, report)));
                 next.iter().for_each(|next| out(&format!("Next: {next}.\n")));
-                if self.repair && job.options.check_depth == CheckDepth::Structure {
+                if self.repair && job.check_depth == CheckDepth::Structure {
                     out("Only names and lengths were checked. To find and repair wrong contents, add --read-data.\n");
                 }
                 if let Err(why) = &recorded
@@ -253,7 +252,7 @@ impl Verify {
 struct Job<'a> {
     config: &'a Config,
     archive: &'a Archive,
-    options: Options,
+    check_depth: CheckDepth,
     reporter: Reporter,
 }
 
@@ -294,7 +293,7 @@ impl Job<'_> {
     }
 
     async fn verify(&self) -> Result<Report> {
-        verify::verify(self.archive, &self.options, &self.reporter).await
+        verify::verify(self.archive, self.check_depth, &self.reporter).await
     }
 
     /// Records the result in the archive. The error says why nothing was recorded.

@@ -61,12 +61,12 @@ impl Secondary {
             return Ok(DONE);
         }
 
-        let stop = async {
+        let stop = Box::pin(async {
             // If the signal handler cannot be installed, Ctrl-C ends the process immediately.
             if tokio::signal::ctrl_c().await.is_err() {
                 std::future::pending::<()>().await;
             }
-        };
+        });
         let settings = &context.settings;
         let filled =
             secondary::restore(&clients, settings, &name, &options, &context.progress("restore"), stop).await?;

@@ -65,7 +65,7 @@ impl Server {
         let stop = async {
             let _ = tokio::signal::ctrl_c().await;
         };
-        server::serve(context.settings.clone(), listener, token, stop).await?;
+        server::serve(context.settings.clone(), listener, token, Box::pin(stop)).await?;
         Ok(DONE)
     }
 }

@@ -43,7 +43,10 @@ pub(super) async fn prepare(shared: &Shared, wanted: Undo, reporter: &Reporter) 
     let plan = ActionPlan {
         action: ActionKind::Undo,
         title: format!("Undo writes in {}", planned.collection),
-        lines: explain_flags(list_lines(&UndoPlan { warnings: Vec::new(), ..planned.clone() })),
+        lines: explain_flags(
+            list_lines(&UndoPlan { warnings: Vec::new(), ..planned.clone() }),
+            planned.proposes_min_rows,
+        ),
         warnings: planned.warnings.clone(),
     };
     let details = hash_of(&(&planned.collection, planned.deleted, planned.overwritten, planned.inserted));
@@ -65,8 +68,8 @@ fn renderer(shared: &Shared, wanted: &Undo) -> Renderer {
 }
 
 /// A plan may advise a flag for which the console has no field.
-fn explain_flags(mut lines: Vec<String>) -> Vec<String> {
-    if lines.iter().any(|line| line.contains("--min-rows")) {
+fn explain_flags(mut lines: Vec<String>, proposes_min_rows: bool) -> Vec<String> {
+    if proposes_min_rows {
         lines.push("The console does not offer --min-rows. To use it, run the undo in a terminal.".to_owned());
     }
     lines
@@ -82,7 +85,7 @@ mod tests {
 
     #[test]
     fn only_advice_that_needs_a_terminal_is_explained() {
-        assert_eq!(explain_flags(vec!["pass --min-rows 700".to_owned()]).len(), 2);
-        assert_eq!(explain_flags(vec!["7 rows".to_owned()]).len(), 1);
+        assert_eq!(explain_flags(vec!["pass --min-rows 700".to_owned()], true).len(), 2);
+        assert_eq!(explain_flags(vec!["7 rows".to_owned()], false).len(), 1);
     }
 }

@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use eyrie_basics::hex;
 use eyrie_milvus::logical::manifest::Object;
 use eyrie_object_storage::bucket::{Bucket, ByteRange};
-use eyrie_object_storage::crypto::{Compress, Encoding, Identities, Recipients, open, seal_hashed};
+use eyrie_object_storage::crypto::{Compress, Encoding, Identities, Recipients, open, seal};
 use eyrie_object_storage::limits::COPY_ATTEMPTS;
 use futures::{Stream, TryStreamExt};
 
@@ -58,11 +58,11 @@ async fn put_stream<S>(to: &Bucket, key: &str, plain: S, expected_len: u64, keys
 where
     S: Stream<Item = Result<Bytes>> + Send + 'static,
 {
-    let sealed = seal_hashed(plain, keys, Compress::Never, None).await?;
-    let digest = sealed.plain();
+    let sealed = seal(plain, keys, Compress::Never, None).await?;
+    let digest = sealed.content();
     let written = to.write_sealed::<_, Error>(key, sealed.bytes, expected_len, HASH).await?;
     let unfinished = || Error::new(ErrorKind::Store, format!("the stream that is stored as {key} in {to} ended early"));
-    let (plain_len, _) = digest().ok_or_else(unfinished)?;
+    let plain_len = digest().ok_or_else(unfinished)?.len;
     if to.stat(key).await?.is_none_or(|stat| stat.len != written.len) {
         return Err(Error::new(ErrorKind::Store, format!("{key} in {to} has a different length than was written")));
     }

@@ -19,10 +19,11 @@ use crate::metadata::value::Value;
 use crate::proto;
 
 /// Message queues supported by Milvus.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum QueueKind {
     /// Embedded in a standalone Milvus, stored in its local folder.
+    #[default]
     RocksMq,
     /// Apache Kafka.
     Kafka,

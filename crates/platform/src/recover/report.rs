@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use eyrie_text::{byte_size, command_name, plural, plural_range, printable};
+use eyrie_text::{ROW_RANGES_NOTE, byte_size, command_name, plural, plural_range, printable};
 use serde::Serialize;
 
 use super::diagnosis::Case;
@@ -178,8 +178,7 @@ pub(super) fn summarize_restore(
         |collection: &Collection| format!("  collection     {}: {}", printable(&collection.name), rows(collection));
     summary.extend(shorten(preview.collections.iter().map(line).collect()));
     if preview.collections.iter().any(|collection| collection.deletes.min(collection.rows) > 0) {
-        summary
-            .push("  Some counts are ranges, because Milvus has yet to apply recent deletes and upserts.".to_owned());
+        summary.push(ROW_RANGES_NOTE.to_owned());
     }
     summary
 }

@@ -224,7 +224,7 @@ impl HeldFiles {
     pub async fn copy_plain_object(&self, entry: &Entry, to: &Bucket, name: &str) -> Result<Stat> {
         let (from, hash) = (self.bucket_for(Read::Object(entry)).await, entry.hash.kind().into());
         let copied = to.copy_hashed(from, entry.stored.path.as_str(), name, CopyCheck::Hash, hash).await?;
-        if copied.len == entry.len && copied.hash == Some(entry.hash.bytes()) {
+        if copied.len == entry.len && copied.content.is_some_and(|content| content.hash == entry.hash.bytes()) {
             return Ok(copied.stat);
         }
         to.delete(name).await?;

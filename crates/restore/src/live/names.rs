@@ -17,7 +17,8 @@ use crate::limits::NAMES_READ_LIMIT;
 
 /// What precedes an ID that stands for its collection, and what of that stays before a name. Archives store sentences
 /// with these spellings, so they are frozen.
-const PREFIXES: [(&str, &str); 2] = [("ID ", ""), ("collection ", "collection ")];
+const PREFIXES: [(&str, &str); 3] =
+    [("collection with ID ", "collection "), ("ID ", ""), ("collection ", "collection ")];
 
 /// Names by ID.
 #[derive(Debug, Clone, Default)]
@@ -133,6 +134,7 @@ mod tests {
         let text = names.fill_in(&format!("{known}, {unknown} and collection 47 lack insert_log/47/1"));
 
         assert_eq!(text, "birds, ID 471 and collection birds lack insert_log/47/1");
+        assert_eq!(names.fill_in("the collection with ID 47"), "the collection birds");
         assert!(names.has(47) && !names.has(471));
     }
 }

@@ -8,7 +8,7 @@ use eyrie_milvus::catalog::CollectionState;
 use eyrie_milvus::description::CollectionDescription;
 use eyrie_milvus::history::grouped;
 use eyrie_repository::findings::Loss;
-use eyrie_text::{byte_size, plural, printable};
+use eyrie_text::{ROW_RANGES_NOTE, byte_size, plural, printable};
 use serde::Serialize;
 
 use super::plan::{ObjectsPlan, RestorePlan};
@@ -223,7 +223,7 @@ fn write_collections(f: &mut Formatter<'_>, all: &[CollectionRows]) -> fmt::Resu
         writeln!(f, "  and {}", plural(others.len() as u64, "smaller collection"))?;
     }
     if shown.iter().any(|one| one.deletes.min(one.rows) > 0) {
-        writeln!(f, "  Some counts are ranges, because Milvus has yet to apply recent deletes and upserts.")?;
+        writeln!(f, "{ROW_RANGES_NOTE}")?;
     }
     if all.iter().any(|one| one.has_uncounted_writes) {
         writeln!(f, "  Only flushed rows are counted. Milvus reads the later writes from its queue.")?;

@@ -14,7 +14,7 @@ use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::ByteRange;
 use eyrie_object_storage::crypto::open;
 use eyrie_repository::archive::archive_reader::{create_temporary, invalid_database, nameless, temporary_fault};
-use eyrie_repository::archive::catalog::{self, sha};
+use eyrie_repository::archive::catalog;
 use eyrie_repository::archive::index::is_damage;
 use eyrie_repository::archive::segment::Segment;
 use eyrie_repository::archive::{download, modified_at};
@@ -89,7 +89,7 @@ async fn read_full(
     modified: Option<UnixMillis>,
 ) -> Result<FullTaken> {
     let (database, plain) = download_snapshot(archive, path).await?;
-    let (len, sha256) = archive.bucket().sha256(path.as_str()).await?;
+    let (len, sha256) = archive.bucket().hash(path.as_str(), storage::bucket::Hash::Sha256).await?;
     let invalid = |fault: eyrie_disk::Error| invalid_database(path, &fault);
 
     let (mut roots, mut last) = (RootFinder::default(), None);
@@ -113,13 +113,13 @@ async fn read_full(
         keys,
         // the history may have keys of a Milvus that is gone
         milvus_roots: (roots.count() == 0).then(Vec::new),
-        end: last.filter(|last| !last.events.is_empty()).map(|last| sha(watch::digest(&last))),
+        end: last.filter(|last| !last.events.is_empty()).map(|last| Sha256(watch::digest(&last))),
         milvus: None,
         auth: None,
         setup: None,
         members: Vec::new(),
         plain,
-        stored: Stored { path: path.clone(), len, hash: sha(sha256).into(), locked_until_ms: None },
+        stored: Stored { path: path.clone(), len, hash: Sha256(sha256).into(), locked_until_ms: None },
     })
 }
 
@@ -136,7 +136,7 @@ async fn download_snapshot(archive: &Archive, path: &StoredPath) -> Result<(Snap
     let (len, sha256) = check.finish()?;
     let database =
         SnapshotFile::open_for_restore(&nameless(&file), true).map_err(|fault| invalid_database(path, &fault))?;
-    Ok((database, Plain { len, sha256: sha(sha256) }))
+    Ok((database, Plain { len, sha256: Sha256(sha256) }))
 }
 
 async fn read_segment(
@@ -163,9 +163,9 @@ async fn read_segment(
     let with_full = revisions.iter().filter(|changes| of_fulls.contains(&(timeline, changes.revision)));
     Ok(FoundSegment {
         timeline,
-        previous: sha(previous),
+        previous: Sha256(previous),
         pauses: revisions.windows(2).filter_map(pause).collect(),
-        ends: with_full.map(|changes| (changes.revision, sha(watch::digest(changes)))).collect(),
+        ends: with_full.map(|changes| (changes.revision, Sha256(watch::digest(changes)))).collect(),
         segment,
     })
 }

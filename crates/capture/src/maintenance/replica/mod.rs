@@ -225,7 +225,7 @@ impl Copier {
 
         writer.keep_pin(false);
         if let Some(problem) = writer.take_pin_error() {
-            reporter.warn(problem);
+            reporter.warn(problem.to_string());
         }
         (self.reading, self.writer) = (Some(reading), Some(writer));
         Ok(is_done)

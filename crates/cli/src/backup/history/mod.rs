@@ -181,8 +181,7 @@ impl History {
 
     /// Offers an undo of the largest series of deletes, and one of upserts.
     async fn offer_undos(&self, archive: &Archive, reading: &Reading, printer: &Printer, runs: &WriteRuns) {
-        // every application upserts, so those are offered only to a user who looks for something
-        let upserts = runs.largest_upsert().filter(|_| self.collection.is_some() || !self.kind.is_empty());
+        let upserts = runs.largest_upsert(&self.query());
         let mut clear_mistake_rows = 0;
         for run in runs.largest_delete().iter().chain(&upserts).filter(|run| run.timeline == printer.drops.current) {
             let requests = UnusualRequests::find(archive, reading, run).await;

@@ -124,7 +124,7 @@ pub(super) fn describe_agent(prepared: &Prepared) {
     line(&format!("\n{}", site.describe().join("\n")));
     line(&format!("To check the backup: {}", site.eyrie().command_line(&["backup", "check", "--config", &config])));
     if files.secrets.contains_key(IDENTITY) {
-        let (key, token) = (site.layout().secrets.join(IDENTITY), site.layout().state.join("console-token"));
+        let (key, token) = (site.layout().secrets.join(IDENTITY), site.layout().state.join(eyrie_console::TOKEN_FILE));
         line(&format!("The agent has its own copy of the private key, in {}.", key.display()));
         line("The web console's default address is http://127.0.0.1:9280 (docs/console.md).");
         line(&format!("To sign in, use the token in the agent's file {}.", token.display()));

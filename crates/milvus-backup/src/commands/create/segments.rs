@@ -322,8 +322,8 @@ impl Run<'_> {
             let check = if self.settings.server_side_copy { CopyCheck::Length } else { CopyCheck::Streamed };
             let copied = self.target.copy_hashed(&self.source, &job.from, &job.to, check, HASH).await?;
             done.copied = (1, copied.len);
-            let etag = copied.hash.is_none().then(|| crate::commands::verify::mark_of(&copied.stat)).flatten();
-            let blake3 = copied.hash.map(|hash| hex(&hash));
+            let etag = copied.content.is_none().then(|| crate::commands::verify::mark_of(&copied.stat)).flatten();
+            let blake3 = copied.content.map(|content| hex(&content.hash));
             Object { len: copied.len, blake3, etag, ..Object::default() }
         };
         self.reporter.done(1, object.content_len());

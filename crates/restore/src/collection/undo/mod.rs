@@ -89,6 +89,9 @@ pub struct UndoPlan {
     /// Whether it reverts an earlier undo.
     #[serde(skip)]
     pub is_reversal: bool,
+    /// Whether a note proposes `--min-rows`.
+    #[serde(skip)]
+    pub proposes_min_rows: bool,
     /// Further keys, which the period has deleted or written without a change.
     pub unchanged: u64,
     /// The keys that still need a write.

@@ -414,6 +414,7 @@ impl Session {
             from_ms: self.request.from_ms,
             to_ms: self.request.to_ms,
             is_reversal: self.request.is_reversal,
+            proposes_min_rows: false,
             is_resumed: self.journal.is_resumed(),
             segments,
             segments_read,

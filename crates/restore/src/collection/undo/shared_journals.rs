@@ -74,7 +74,8 @@ impl SharedJournals {
 
     pub(super) async fn store_running(&self, name: &str, content: Vec<u8>) -> Result<()> {
         let plain = futures::stream::iter([Ok::<_, Error>(Bytes::from(content))]);
-        let sealed: Vec<Bytes> = seal(plain, &self.recipients, Compress::Never).await?.bytes.try_collect().await?;
+        let sealed = seal(plain, &self.recipients, Compress::Never, None).await?;
+        let sealed: Vec<Bytes> = sealed.bytes.try_collect().await?;
         self.store(name, sealed.concat()).await
     }
 

@@ -71,7 +71,8 @@ pub(super) fn explain(plan: &mut UndoPlan, session: &Session) {
     if session.request.key_map.is_some() && session.keys != KeySource::Milvus {
         plan.notes.push("the rows keep their keys, so --new-keys is not needed".into());
     }
-    plan.notes.extend(describe_selection(plan, session));
+    let selection = describe_selection(plan, session);
+    plan.notes.extend(selection);
     if restores && plan.deleted > 0 && ledger.has_later_deletes() {
         let text = "if you deleted rows by a filter on purpose after the mistake, repeat that delete after the undo, \
                     unless new rows match its filter too. Do not repeat the wrong delete";
@@ -128,20 +129,24 @@ fn describe_small_requests(sizes: &[u64]) -> Vec<String> {
 }
 
 /// Says which requests are taken back, and what follows for other undos.
-fn describe_selection(plan: &UndoPlan, session: &Session) -> Vec<String> {
+fn describe_selection(plan: &mut UndoPlan, session: &Session) -> Vec<String> {
     let rules = &session.ledger.rules;
     let mut notes = Vec::new();
     match &rules.requests {
         Some(requests) if requests.iter().any(|time| rules.earlier_undos.contains_key(time)) => {
             notes.push("this is the period of an earlier undo; only the writes of that undo are reverted".into());
         }
-        Some(_) if session.ledger.keys_left_out > 0 => notes.push(format!(
+        Some(_) if session.ledger.keys_left_out > 0 => {
+            plan.proposes_min_rows = true;
+            notes.push(format!(
             "--min-rows skips smaller requests, which deleted or overwrote {}. If they are part of the mistake, lower \
              --min-rows: Milvus can split a large request into small parts",
             plural(session.ledger.keys_left_out, "row")
-        )),
+        ));
+        }
         None if plan.to_write > 0 && !plan.is_resumed => {
             notes.extend(describe_small_requests(&session.ledger.request_sizes));
+            plan.proposes_min_rows = !notes.is_empty();
         }
         _ => {}
     }
@@ -337,6 +342,7 @@ mod tests {
             rows: rows.iter().copied().collect(),
             done: done.iter().copied().collect(),
             is_reversal: false,
+            proposes_min_rows: false,
             unchanged: 0,
             to_write: 0,
             is_resumed: false,

@@ -29,7 +29,7 @@ impl PreparedRows {
         self.write_to(self.queue.writer(&self.channels).await?, archive).await.map(drop)
     }
 
-    pub(super) async fn write_to(&self, mut writer: Box<dyn QueueWriter>, archive: &HeldFiles) -> Result<Rebuilt> {
+    pub(super) async fn write_to(&self, mut writer: QueueWriter, archive: &HeldFiles) -> Result<Rebuilt> {
         let rows = &self.archived;
         let mut new: BTreeMap<&str, NewChannel> = self
             .channels
