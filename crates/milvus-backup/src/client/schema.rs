@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use eyrie_api::milvus as pb;
 use eyrie_milvus::logical::meta::{self, KeyValue};
 
-use crate::{Error, ErrorKind, Result};
+use crate::{Error, Result};
 
 /// Key-value pairs for the metadata files.
 pub(crate) fn pairs(pairs: Vec<pb::KeyValuePair>) -> Vec<KeyValue> {

@@ -32,6 +32,11 @@ impl From<HashKind> for Hash {
 }
 
 impl Hash {
+    /// Hashes `bytes`.
+    pub fn of(self, bytes: &[u8]) -> [u8; 32] {
+        self.describe(bytes).hash
+    }
+
     /// What a write of `bytes` with this hash would return.
     pub fn describe(self, bytes: &[u8]) -> Written {
         let mut hasher = self.hasher();
