@@ -111,7 +111,9 @@ impl FieldSchema {
 
     /// Milvus's import takes such a default for the year 1970.
     fn has_default_time(&self) -> bool {
-        self.data_type == TIMESTAMPTZ && self.encoded_default().is_ok_and(|default| !default.is_empty())
+        // Invalid base64 counts, so that it is reported instead of giving nulls.
+        let has_base64 = !self.default_value_base64.is_empty();
+        self.data_type == TIMESTAMPTZ && (has_base64 || self.encoded_default().is_ok_and(|default| !default.is_empty()))
     }
 
     fn encode_lists(&self, at: &Descriptor, column: Column) -> Result<Vec<u8>, Error> {
@@ -172,6 +174,14 @@ mod tests {
 
         assert!(field.is_required_by_import(true));
         assert_eq!(field.fill_older_rows(2).unwrap().values, Values::Numbers(vec![86_400_000_000; 2]));
+    }
+
+    #[test]
+    fn a_default_time_that_is_not_base64_is_reported() {
+        let field = FieldSchema { nullable: true, default_value_base64: "?".into(), ..make_field(TIMESTAMPTZ) };
+
+        assert!(field.is_required_by_import(true));
+        assert!(field.fill_older_rows(2).is_err());
     }
 
     #[test]
