@@ -14,7 +14,12 @@ use crate::{Error, ErrorKind, Result};
 impl Run<'_> {
     /// Restores one collection; returns its number of rows, and what Milvus has rejected beside them.
     pub(super) async fn collection(&self, item: &Item) -> Result<(u64, LeftToDo)> {
-        let (target, journal) = (&item.target, &self.journals[&item.target]);
+        let target = &item.target;
+        let Some(journal) = self.journals.get(target) else {
+            let what = format!("{target} is not in the restore plan");
+            return Err(Error::new(ErrorKind::Refused, what).advise("run the same command again"));
+        };
+
         if let (Action::Keep, Some(rows)) = (item.action, journal.head().and_then(|head| head.rows)) {
             self.reporter.info(format!("{target} was restored by an earlier run; skipping it"));
             self.unstage(item).await?;
