@@ -16,7 +16,7 @@ pub(crate) fn listed(object: &Object) -> Option<(Hash, &str)> {
 
 /// Whether the bytes match the hash in the manifest.
 pub(crate) fn matches(object: &Object, bytes: &[u8]) -> bool {
-    listed(object).is_some_and(|(hash, sum)| hex(&hash.describe(bytes).hash) == sum)
+    listed(object).is_some_and(|(hash, sum)| hex(&hash.of(bytes)) == sum)
 }
 
 /// 16 characters that stand for these bytes in stored names.

@@ -37,7 +37,10 @@ impl ObjectRoots {
             level.truncate(FOLDERS_SEARCHED_MAX - searched);
             searched += level.len();
             let listings = futures::stream::iter(level).map(|path| async move {
-                let folders = async { bucket.below(&path)?.folders().await }.await;
+                let folders = match bucket.below(&path) {
+                    Ok(below) => below.folders().await,
+                    Err(error) => Err(error),
+                };
                 (path, folders)
             });
             let mut listings = listings.buffered(bucket.parallel());

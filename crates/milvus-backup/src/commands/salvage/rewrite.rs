@@ -76,8 +76,8 @@ impl Rewrite<'_> {
         let offset = first_row + rows.start;
         let keep = |row: usize| self.is_selected(offset + row as u64);
         let missing = || Unread::Damage(format!("a binlog of field {TIME_FIELD} is missing"));
-        let times =
-            reader.open_group(TIME_FIELD).await?.ok_or_else(missing)?.read(TIME_FIELD, rows.clone()).await?.only(&keep);
+        let file = reader.open_group(TIME_FIELD).await?.ok_or_else(missing)?;
+        let times = file.read(TIME_FIELD, rows.clone()).await?.only(&keep);
         let Values::Numbers(times) = times.values else { return Ok(Vec::new()) };
         let (Some(from), Some(to)) = (times.iter().min(), times.iter().max()) else { return Ok(Vec::new()) };
 
