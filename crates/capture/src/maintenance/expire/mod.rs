@@ -33,7 +33,7 @@ use eyrie_repository::archive::modified_at;
 use eyrie_repository::archive::readers::with_readers;
 use eyrie_repository::progress::Reporter;
 use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
-use eyrie_text::{Advice, add_typed_flags, advice, command, error_message};
+use eyrie_text::{Advice, add_typed_flags, advice, command, error_message, safe_text};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -130,7 +130,7 @@ pub struct ExpiryResult {
     /// The append-only backup that has recorded the expiry, and left the deletions to another process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deferred_by: Option<WriterId>,
-    /// The error in `unfinished`, if a repack has failed. Failed deletions propose no command.
+    /// The error in `unfinished`, if a repack has failed.
     #[serde(skip)]
     pub(crate) repack_error: Option<Error>,
 }
@@ -145,8 +145,10 @@ impl ExpiryResult {
     pub(crate) fn to_response(&self) -> Value {
         let mut response = json!(self);
         response[OBJECTS_ADVICE] = json!(self.prepared.objects_advice);
-        if let Some(error) = &self.repack_error {
-            response[UNFINISHED_ADVICE] = json!((error.what(), error.kind.safe(), error.remedy().advice()));
+        if let Some(error) = &self.repack_error
+            && let Some(advice) = requests::files::find_advice(error)
+        {
+            response[UNFINISHED_ADVICE] = json!((safe_text(&error.what()), error.kind.safe(), advice));
         }
         response
     }
@@ -160,7 +162,8 @@ impl ExpiryResult {
         result.prepared.objects_unknown = advice.map(|advice| advice.to_string()).or_else(|| text.map(add_typed_flags));
 
         let failure = <(String, String, Advice)>::deserialize(&response[UNFINISHED_ADVICE]).ok();
-        let message = failure.map(|(what, safe, next)| error_message(&what, &safe, &next.to_string()));
+        let message =
+            failure.map(|(what, safe, next)| error_message(&add_typed_flags(&what), &safe, &next.to_string()));
         result.unfinished = message.or_else(|| result.unfinished.as_deref().map(add_typed_flags));
         Ok(result)
     }
@@ -408,4 +411,49 @@ pub(crate) async fn swept(writer: &mut Writer, expired: Seq, is_complete: bool, 
         writer.append(RecordBody::Swept(DeletionDone { expired, left: done.left.clone() })).await?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn respond(error: &Error) -> Value {
+        let prepared = json!({
+            "plan": {"items": [], "kept": [], "policy": ""},
+            "objects": Gone::default(),
+            "objects_needed": 0,
+            "objects_later": 0,
+            "orphans": 0,
+            "unswept": [],
+        });
+        let done = Deleted { unfinished: Some(error.to_string()), ..Deleted::default() };
+        let result = ExpiryResult::of(serde_json::from_value(prepared).unwrap(), done);
+        ExpiryResult { repack_error: Some(error.clone()), ..result }.to_response()
+    }
+
+    fn receive(response: Value) -> String {
+        ExpiryResult::from_response(response).unwrap().unfinished.unwrap()
+    }
+
+    #[test]
+    fn a_failed_repack_arrives_with_its_advice_and_without_secrets() {
+        let error =
+            Error::new(ErrorKind::IndexDamaged, "s3://key:hunter2@bucket/index is cut").context("cannot repack");
+        let mut response = respond(&error);
+        assert!(!response.to_string().contains("hunter2"), "{response}");
+
+        response["unfinished"] = json!("only for earlier releases");
+        assert_eq!(receive(response.clone()), error.to_string());
+
+        response[UNFINISHED_ADVICE] = json!(["unreadable"]);
+        assert_eq!(receive(response), "only for earlier releases");
+    }
+
+    #[test]
+    fn advice_that_is_only_text_is_not_repeated_so_that_its_commands_get_flags() {
+        let error = Error::new(ErrorKind::Damaged, "cut").advise(format!("run `{}`", command!("list")));
+        let response = respond(&error);
+        assert!(response.get(UNFINISHED_ADVICE).is_none(), "{response}");
+        assert_eq!(receive(response), error.to_string());
+    }
 }

@@ -167,12 +167,15 @@ where
 }
 
 fn describe_failure(error: &Error) -> Response {
-    // the errors of `eyrie_archive` have their commands in plain text
-    let remedy = match error.remedy() {
+    Response::Failed { what: error.what(), next: error.next_step(), remedy: json!(find_advice(error)) }
+}
+
+/// The advice for a response. `None` if it is only text, which may have commands, as in errors of `eyrie_archive`.
+pub(crate) fn find_advice(error: &Error) -> Option<Advice> {
+    match error.remedy() {
         Remedy::Step(_) => None,
         remedy => remedy.advice(),
-    };
-    Response::Failed { what: error.what(), next: error.next_step(), remedy: json!(remedy) }
+    }
 }
 
 /// The flags of this process may contain a secret.
