@@ -38,7 +38,6 @@ pub(super) enum TailCommand {
     Repair(Vec<String>),
     RebuildIndex,
     RenewRowMark,
-    /// Records an index that another process has rebuilt. The result is `false` if it is outdated.
     RecordIndex(Box<Rebuilt>, oneshot::Sender<Result<bool>>),
     Full,
     CancelFull,
@@ -117,6 +116,11 @@ impl TailHandle {
         let _ = self.0.send(TailCommand::RebuildIndex).await;
     }
 
+    /// Records an index that another process has rebuilt. Returns `false` if it is outdated.
+    pub(super) async fn record_index(&self, rebuilt: Box<Rebuilt>) -> Result<bool> {
+        self.ask(|response| TailCommand::RecordIndex(rebuilt, response)).await?
+    }
+
     /// Requests a full snapshot.
     #[boxed]
     pub async fn full(&self) {
@@ -134,7 +138,7 @@ impl TailHandle {
     }
 
     /// Sends a command, and waits for its result.
-    pub(super) async fn ask<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> TailCommand) -> Result<T> {
+    async fn ask<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> TailCommand) -> Result<T> {
         let (response, outcome) = oneshot::channel();
         self.0.send(command(response)).await.map_err(stopped)?;
         outcome.await.map_err(stopped)

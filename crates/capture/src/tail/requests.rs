@@ -12,7 +12,7 @@ use eyrie_repository::{Archive, Result, Unguarded};
 use serde_json::Value;
 use tokio::task::JoinSet;
 
-use super::commands::{self, CommandReceiver, QueuedExpiries, TailCommand, TailHandle};
+use super::commands::{self, CommandReceiver, QueuedExpiries, TailHandle};
 use super::run::Run;
 use crate::limits::REQUESTS_POLL_EVERY;
 use crate::maintenance::expire;
@@ -107,7 +107,7 @@ async fn execute(archive: &Archive, tail: &TailHandle, request: Request) -> Resu
     match request {
         Request::Record(records) => tail.record(records).await?,
         Request::Repair(objects) => tail.repair(objects).await,
-        Request::RecordIndex(index) => return Ok(tail.ask(|to| TailCommand::RecordIndex(index, to)).await??.into()),
+        Request::RecordIndex(rebuilt) => return Ok(tail.record_index(rebuilt).await?.into()),
         Request::Expire(policy) => {
             let outcome = tail.expire(expire::Survey::read(archive, policy).await?).await?;
             return Ok(outcome.to_response());
