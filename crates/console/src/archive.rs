@@ -50,8 +50,8 @@ impl FollowedArchive {
     /// Replaces the IDs of collections in a response by their names, if this reader has the private key.
     pub(crate) async fn fill_in_names(&self, config: &Config, response: &mut serde_json::Value) {
         let known = self.last_known();
-        let catalog = known.catalog().filter(|catalog| CollectionNames::are_wanted_for(catalog));
-        let Some(catalog) = catalog.filter(|_| config.console.identity.is_some()) else { return };
+        let is_wanted = config.console.identity.is_some() && CollectionNames::are_wanted_in(&response.to_string());
+        let Some(catalog) = known.catalog().filter(|_| is_wanted) else { return };
 
         let mut cached = self.names.lock().await;
         if cached.as_ref().is_none_or(|(at, _)| at.elapsed() > NAMES_VALID_FOR) {

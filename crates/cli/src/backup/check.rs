@@ -90,7 +90,7 @@ impl Check {
         let is_waiting = matches!(&found[..], [Problem::WrongRows(wrong)] if wrong.is_waiting());
         let is_plain = found.is_empty() && lost_writes.is_empty() && !is_archive_only && queue_loss.is_none();
         let page = if self.for_init && is_plain { text } else { format!("{headline}\n{text}") };
-        let names = read_names(&config, &reading.catalog).await.unwrap_or_default();
+        let names = read_names(&config, &reading.catalog, &page).await.unwrap_or_default();
         match self.output {
             Output::Json => {
                 let mut value = protection::machine(&verdict, now);
@@ -172,10 +172,10 @@ fn fill_in_names(page: &str, verdict: &Protection, names: &CollectionNames) -> S
     if has_ids { page } else { page.replace(protection::ENCRYPTED_NAMES, "") }
 }
 
-/// The names for the IDs in records. They are as secret as the archive, so only a user who can read the agent's key gets them.
-async fn read_names(config: &Config, catalog: &Catalog) -> Option<CollectionNames> {
+/// The names for the IDs in a text. They are as secret as the archive, so only a user who can read the agent's key gets them.
+async fn read_names(config: &Config, catalog: &Catalog, text: &str) -> Option<CollectionNames> {
     let key = config.console.identity.as_ref().or(config.agent.drill_identity.as_ref());
-    let key = key.filter(|_| CollectionNames::are_wanted_for(catalog))?;
+    let key = key.filter(|_| CollectionNames::are_wanted_in(text))?;
     let archive = Archive::open(config, &Identities::load([key]).ok()?).ok()?;
     Some(CollectionNames::read(config, &archive, catalog).await)
 }

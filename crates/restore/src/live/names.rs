@@ -36,9 +36,10 @@ impl CollectionNames {
         Self(census.collections().map(|(id, name)| (id.0, printable(name))).collect())
     }
 
-    /// Whether records of this archive may have the ID of a collection in the place of its name.
-    pub fn are_wanted_for(catalog: &Catalog) -> bool {
-        !catalog.sealed_to().is_empty() || catalog.has_earlier_keys()
+    /// Whether names could replace anything in a text. Reading them takes requests, and seconds if the source is down.
+    pub fn are_wanted_in(text: &str) -> bool {
+        let mut rests = PREFIXES.into_iter().flat_map(|(prefix, _)| text.split(prefix).skip(1));
+        rests.any(|rest| rest.starts_with(|letter: char| letter.is_ascii_digit()))
     }
 
     /// Whether it has the name of this collection.
@@ -136,5 +137,7 @@ mod tests {
         assert_eq!(text, "birds, ID 471 and collection birds lack insert_log/47/1");
         assert_eq!(names.fill_in("the collection with ID 47"), "the collection birds");
         assert!(names.has(47) && !names.has(471));
+        assert!(CollectionNames::are_wanted_in(&text));
+        assert!(!CollectionNames::are_wanted_in(&names.fill_in(&format!("7 rows of the collection {known}"))));
     }
 }
