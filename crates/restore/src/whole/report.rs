@@ -63,7 +63,9 @@ impl Deref for RestoreReport {
 impl Drop for RestoreReport {
     fn drop(&mut self) {
         // No sync: an interruption during the sync would come after the deletion anyway.
-        let _ = self.marker.as_ref().map(std::fs::remove_file);
+        if let Some(marker) = &self.marker {
+            let _ = std::fs::remove_file(marker);
+        }
     }
 }
 

@@ -139,10 +139,10 @@ fn describe_selection(plan: &mut UndoPlan, session: &Session) -> Vec<String> {
         Some(_) if session.ledger.keys_left_out > 0 => {
             plan.proposes_min_rows = true;
             notes.push(format!(
-            "--min-rows skips smaller requests, which deleted or overwrote {}. If they are part of the mistake, lower \
-             --min-rows: Milvus can split a large request into small parts",
-            plural(session.ledger.keys_left_out, "row")
-        ));
+                "--min-rows skips smaller requests, which deleted or overwrote {}. If they are part of the mistake, \
+                 lower --min-rows: Milvus can split a large request into small parts",
+                plural(session.ledger.keys_left_out, "row")
+            ));
         }
         None if plan.to_write > 0 && !plan.is_resumed => {
             notes.extend(describe_small_requests(&session.ledger.request_sizes));
