@@ -141,6 +141,11 @@ impl ExpiryResult {
         Self { prepared, deleted, left, unfinished, deferred_by: None, repack_error: None }
     }
 
+    /// The result of an append-only backup, with the deletions that were made for it.
+    fn with_deferred(self, done: Deleted) -> Self {
+        Self::of(self.prepared, Deleted { unfinished: done.unfinished.or(self.unfinished), ..done })
+    }
+
     /// The response to a request. Earlier releases ignore its further fields.
     pub(crate) fn to_response(&self) -> Value {
         let mut response = json!(self);
@@ -285,7 +290,7 @@ pub async fn run(archive: &Archive, policy: &Policy, reporter: &Reporter) -> Res
                 let mut outcome = ExpiryResult::from_response(result)?;
                 if let Some(backup) = outcome.deferred_by.take() {
                     let done = deferred::delete_for_backup(archive, &backup, reporter).await?;
-                    outcome = ExpiryResult::of(outcome.prepared, done);
+                    outcome = outcome.with_deferred(done);
                 }
                 return Ok(outcome);
             }
@@ -447,6 +452,13 @@ mod tests {
 
         response[UNFINISHED_ADVICE] = json!(["unreadable"]);
         assert_eq!(receive(response), "only for earlier releases");
+    }
+
+    #[test]
+    fn deletions_for_an_append_only_backup_do_not_hide_its_failed_repack() {
+        let error = Error::new(ErrorKind::Damaged, "cut").context("cannot repack");
+        let result = ExpiryResult::from_response(respond(&error)).unwrap();
+        assert_eq!(result.with_deferred(Deleted::default()).unfinished, Some(error.to_string()));
     }
 
     #[test]
