@@ -35,7 +35,7 @@ pub enum KeepReason {
     Newest,
     /// The newest restorable point in time needs it, or the newest verified one.
     NewestRestorable,
-    /// A hold or a running restore needs it.
+    /// A hold or a running command needs it.
     Held,
     /// No chain is verified yet, so nothing is deleted.
     NothingVerified,
@@ -100,7 +100,7 @@ impl fmt::Display for KeepReason {
             Self::NewestRestorable => {
                 f.write_str("needed for the newest point in time that can be restored completely")
             }
-            Self::Held => f.write_str("needed for a hold, or by a running restore"),
+            Self::Held => f.write_str("needed for a hold, or by a running command"),
             Self::Newest => f.write_str("part of the newest snapshot chain"),
             Self::NothingVerified => {
                 write!(f, "no snapshot chain is verified yet; run: {}", command!("verify --sample 5%"))

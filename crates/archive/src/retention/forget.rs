@@ -78,10 +78,10 @@ pub fn check_forget(catalog: &Catalog, expired: &Expired) -> Result<(), Error> {
         )
     } else if !reasons.is_empty() {
         (
-            "a hold or a running restore needs these files",
+            "a hold or a running command needs these files",
             format!(
-                "release the hold, or wait for the restore; `{}` shows the holds. A restore that was killed keeps its \
-                 files for another hour",
+                "release the hold, or wait for the command; `{}` shows the holds. A command that was killed keeps its \
+                 files for up to an hour",
                 command!("list")
             ),
         )

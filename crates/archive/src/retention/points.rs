@@ -1,5 +1,7 @@
 //! The points in time that retention keeps whatever the policy says.
 
+use std::collections::BTreeSet;
+
 use super::{KeepReason, Policy};
 use crate::{
     catalog::{Catalog, Full, TailPiece, Timeline},
@@ -69,7 +71,7 @@ pub(super) fn kept_points<'a>(catalog: &'a Catalog, policy: &Policy) -> Vec<Kept
 
 impl Catalog {
     /// The snapshots, segments and files of the row log that retention keeps for a command that holds this revision.
-    pub fn list_held_files(&self, timeline: TimelineId, revision: Revision) -> Vec<StoredPath> {
+    pub fn list_held_files(&self, timeline: TimelineId, revision: Revision) -> BTreeSet<StoredPath> {
         let mut files = Vec::new();
         for point in held_points(self, timeline, revision, None) {
             files.push(&point.full.taken.stored);

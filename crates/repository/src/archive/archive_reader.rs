@@ -25,8 +25,8 @@ use futures::{StreamExt, TryStreamExt};
 use sha2::{Digest, Sha256};
 
 use crate::archive::detour::Detour;
+use crate::archive::leases::Read;
 use crate::archive::open_tasks::OpenTasks;
-use crate::archive::readers::Read;
 use crate::archive::segment::Segment;
 use crate::archive::{Archive, HeldFiles, HeldPoint, download};
 use crate::change::{Event, RevisionChanges};

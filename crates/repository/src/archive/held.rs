@@ -8,21 +8,21 @@
 use std::ops::{Deref, Range};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
+use eyrie_archive::holds::Leased;
 use eyrie_archive::record::{self, RowFile, Stored};
 use eyrie_archive::{
-    Catalog, EndBound, Entry, PointInTime, RecoveryPoint, RestoreRequest, Revision, Scope, StoredPath, TimelineId,
-    UnixMillis,
+    Catalog, EndBound, Entry, PointInTime, RecoveryPoint, RestoreRequest, Revision, Scope, TimelineId, UnixMillis,
 };
 use eyrie_object_storage::bucket::{Bucket, CopyCheck, Reading, Stat};
 use futures::StreamExt;
 use futures::stream::BoxStream;
 
 use super::archive_reader;
-use super::readers::Read;
+use super::leases::{KeptFiles, Read};
 use super::rows::{self, FetchedRows, PartReader, RowCount};
 use super::segment::Segment;
 use super::{Archive, download};
@@ -33,8 +33,7 @@ use crate::{Error, Result};
 pub struct ChosenPoint {
     archive: Archive,
     point: RecoveryPoint,
-    /// The files that a hold of it keeps, apart from objects.
-    files: Arc<[StoredPath]>,
+    files: KeptFiles,
 }
 
 /// A chosen point that is held against retention.
@@ -59,10 +58,7 @@ pub struct HeldFiles {
 struct Hold {
     archive: Archive,
     point: Option<(TimelineId, Revision)>,
-    /// As [`ChosenPoint::files`], if they are known.
-    files: Arc<[StoredPath]>,
-    /// The archive's count of releases when the point was last held.
-    release_count: AtomicU64,
+    files: KeptFiles,
 }
 
 impl Archive {
@@ -112,9 +108,9 @@ impl Archive {
     }
 
     #[boxed]
-    async fn begin_hold(&self, point: Option<(TimelineId, Revision)>, files: Arc<[StoredPath]>) -> HeldFiles {
+    async fn begin_hold(&self, point: Option<(TimelineId, Revision)>, files: KeptFiles) -> HeldFiles {
         self.ensure_pin_checked().await;
-        let hold = Hold { archive: self.clone(), point, files, release_count: AtomicU64::new(u64::MAX) };
+        let hold = Hold { archive: self.clone(), point, files };
         hold.keep_point().await;
         HeldFiles { archive: self.clone(), hold: Arc::new(hold) }
     }
@@ -123,12 +119,8 @@ impl Archive {
 impl Hold {
     /// Holds the point, unless it was held since the last release.
     async fn keep_point(&self) {
-        let release_count = self.archive.release_count.load(Ordering::SeqCst);
-        if let Some(point) = self.point
-            && self.release_count.load(Ordering::SeqCst) != release_count
-        {
-            self.archive.hold_for_reading(point, &self.files).await;
-            self.release_count.store(release_count, Ordering::SeqCst);
+        if let Some((timeline, revision)) = self.point {
+            self.archive.hold_for_reading(Leased::Point(timeline, revision), &self.files).await;
         }
     }
 }

@@ -12,6 +12,7 @@ pub mod hole_cause;
 pub mod index;
 pub mod installation;
 pub mod key_rings;
+pub mod leases;
 pub mod neighbors;
 pub mod open_tasks;
 pub(crate) mod opened;

@@ -13,7 +13,7 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use tokio::sync::OnceCell;
 
-use super::readers::Read;
+use super::leases::Read;
 use super::{HeldFiles, download};
 use crate::limits::{PACK_READ_GAP_MAX, PACK_READ_LEN_MAX, PACK_READ_OBJECTS_MAX};
 use crate::{Error, Result};

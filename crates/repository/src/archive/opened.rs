@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, Once, PoisonError};
 use std::time::Instant;
 
@@ -14,8 +13,9 @@ use eyrie_object_storage::progress::Reporter;
 
 use super::catalog::{self, OpenOptions};
 use super::copies::OtherCopies;
+use super::leases::{LeaseTime, Leases};
 use super::pin::PinFile;
-use super::readers::{LeaseTime, Leases, WAIT_LIMIT};
+use super::readers::WAIT_LIMIT;
 use super::rows::RowCache;
 use super::{download, key_rings};
 use crate::config::Config;
@@ -53,10 +53,8 @@ pub struct Archive {
     pub(super) avoids_damage: bool,
     /// Set if the steps of a command share one reading of the catalog.
     pub(super) shared: Option<SharedReading>,
-    pub(super) leases: Arc<tokio::sync::Mutex<Leases>>,
+    pub(super) leases: Arc<Leases>,
     pub(super) lease_time: LeaseTime,
-    /// How often its holds were released.
-    pub(super) release_count: Arc<AtomicU64>,
 }
 
 /// The last reading of a catalog, and when it began.
@@ -102,7 +100,6 @@ impl Archive {
             shared: None,
             leases: Arc::default(),
             lease_time: LeaseTime::AtExecution,
-            release_count: Arc::default(),
         }
     }
 

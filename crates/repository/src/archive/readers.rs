@@ -3,28 +3,23 @@
 //! The command keeps a lease file in `readers/`. Retention treats the point as held while that file is recent, so the
 //! lease of a killed command ends by itself. A recovery in containers has no process that outlasts its workers, so its lease
 //! needs no renewal for a day.
-//!
-//! A command that reads a file which none of its points keeps holds everything. That stops retention, so only further
-//! such reads renew this lease.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::holds::Leased;
-use eyrie_archive::{Catalog, Entry, Revision, Scope, StoredPath, TimelineId, UnixMillis};
+use eyrie_archive::{Catalog, Revision, Scope, TimelineId, UnixMillis};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::Reporter;
 use tokio::sync::oneshot;
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::JoinSet;
 
 use super::{Archive, modified_at};
 use crate::archive::catalog;
-use crate::config::Config;
 use crate::{Error, ErrorKind, RequestedPoint, Result};
 
 pub(super) const FOLDER: &str = "readers/";
@@ -33,61 +28,19 @@ pub const RENEW_EVERY: Duration = Duration::from_secs(300);
 /// Age at which a lease has ended: many renewals, and more than clocks differ.
 const LEASE_MS: u64 = 3600 * 1000;
 /// The beginning of the name of a lease on everything.
-const OF_EVERYTHING: &str = "readers/all-";
+pub(super) const OF_EVERYTHING: &str = "readers/all-";
+/// Age at which that lease has ended. Until then, the lease of a killed command stops retention.
+const EVERYTHING_LEASE_MS: u64 = LEASE_MS / 4;
 /// The end of the name of a recovery's lease, in the place of the nonce.
 pub(super) const OF_RECOVERY: &str = "recover";
 /// Age at which that lease has ended. A recovery may wait for its user overnight.
 const RECOVERY_LEASE_MS: u64 = 24 * LEASE_MS;
 /// A command does not wait longer than this for its lease to be written or removed.
 pub(super) const WAIT_LIMIT: Duration = Duration::from_secs(10);
-/// A view that ends sooner writes no lease. At worst it fails, and is loaded again.
-const VIEW_DELAY: Duration = Duration::from_secs(3);
-
-/// The releases of archives that were dropped while they held points.
-static RELEASES: Mutex<Vec<JoinHandle<()>>> = Mutex::new(Vec::new());
-
-/// Whether the program only shows a plan, or works under the lease of a recovery.
-static HOLDS_ONLY_EXECUTIONS: OnceLock<bool> = OnceLock::new();
-
-/// When the lease of a point is written, from the earliest to the latest.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum LeaseTime {
-    /// Before its data is read.
-    AtOnce,
-    /// If the archive is still in use after [`VIEW_DELAY`].
-    AfterDelay,
-    /// By [`Archive::hold_all`] and [`Archive::holding`] alone. No command can ask for this.
-    AtExecution,
-}
-
-/// What is about to be read.
-#[derive(Clone, Copy)]
-pub(super) enum Read<'a> {
-    /// A snapshot, a segment of the change log, or a file of the row log.
-    File(&'a StoredPath),
-    Object(&'a Entry),
-}
-
-/// The leases of an archive and its clones.
-#[derive(Debug, Default)]
-pub(super) struct Leases {
-    lease: Option<ReaderLease>,
-    /// Why a lease could not be written. Only [`Archive::hold_all`] tries again.
-    refusal: Option<String>,
-    is_refusal_reported: bool,
-    /// The points that are held, or will be at their [`LeaseTime`].
-    points: BTreeSet<(TimelineId, Revision)>,
-    /// The files that these points keep, as far as they are known.
-    files: BTreeSet<StoredPath>,
-    /// When a read last held everything.
-    all_held_at: Option<Instant>,
-    /// The tasks that will write the leases of a view.
-    delayed: JoinSet<()>,
-}
 
 /// Lease files. They are renewed until they are released or dropped.
 #[derive(Debug)]
-struct ReaderLease {
+pub(super) struct ReaderLease {
     bucket: Bucket,
     nonce: String,
     /// Shared with the renewal.
@@ -104,158 +57,15 @@ struct Renewal {
     ended: oneshot::Receiver<()>,
 }
 
-impl Archive {
-    /// The same archive for a short look at points, with leases of its own. It writes them only if it is still in use
-    /// after some seconds, so that a page or a poll costs no write.
-    #[must_use]
-    pub fn for_view(&self) -> Self {
-        let mut view = self.clone();
-        view.leases = Arc::default();
-        view.lease_time = self.lease_time.max(LeaseTime::AfterDelay);
-        view
-    }
-
-    /// Holds a point whose data is about to be read. `files` are among those that it keeps.
-    #[boxed]
-    pub(super) async fn hold_for_reading(&self, point: (TimelineId, Revision), files: &[StoredPath]) {
-        let mut leases = self.leases.lock().await;
-        leases.files.extend(files.iter().cloned());
-        if leases.points.insert(point) {
-            leases.add_in_time(self, Leased::Point(point.0, point.1)).await;
-        }
-    }
-
-    /// Holds everything, unless a point that is held keeps what is about to be read.
-    pub(super) async fn cover(&self, read: Read<'_>) {
-        let mut leases = self.leases.lock().await;
-        if !leases.keeps(read) && leases.all_held_at.is_none_or(|at| at.elapsed() >= RENEW_EVERY) {
-            leases.add_in_time(self, Leased::Everything).await;
-            leases.all_held_at = Some(Instant::now());
-        }
-    }
-
-    /// Writes the leases that these points do not have yet. If that is not possible, the reporter is told.
-    #[boxed]
-    pub async fn hold_all(&self, points: &[(TimelineId, Revision)], reporter: &Reporter) {
-        let mut leases = self.leases.lock().await;
-        // what failed while a plan was made may have passed
-        leases.refusal = None;
-        leases.points.extend(points);
-        leases.add(self, &Vec::from_iter(points.iter().map(|point| Leased::Point(point.0, point.1)))).await;
-        if let Some(why) = &leases.refusal
-            && !leases.is_refusal_reported
-        {
-            report_refusal(why, reporter);
-            leases.is_refusal_reported = true;
-        }
-    }
-
-    /// Holds these points while `work` runs. They last longer only if the archive has held its points from their choice on.
-    pub async fn holding<T>(
-        &self,
-        points: &[(TimelineId, Revision)],
-        reporter: &Reporter,
-        work: impl Future<Output = T>,
-    ) -> T {
-        self.hold_all(points, reporter).await;
-        let result = work.await;
-        if self.lease_time != LeaseTime::AtOnce {
-            self.release_holds().await;
-        }
-        result
-    }
-
-    /// Ends all holds, also those of its clones. A point that is read afterwards is held again.
-    #[boxed]
-    pub async fn release_holds(&self) {
-        let mut leases = {
-            let mut leases = self.leases.lock().await;
-            leases.delayed.abort_all();
-            self.release_count.fetch_add(1, Ordering::SeqCst);
-            std::mem::take(&mut *leases)
-        };
-        if let Some(lease) = leases.lease.take() {
-            lease.release().await;
-        }
-    }
-}
-
-impl Leases {
-    fn keeps(&self, read: Read<'_>) -> bool {
-        match read {
-            Read::File(path) => self.files.contains(path),
-            Read::Object(entry) => entry.uses.iter().any(|range| {
-                let next = self.points.range((range.timeline, range.from)..).next();
-                next.is_some_and(|&(timeline, revision)| range.meets(timeline, revision, revision))
-            }),
-        }
-    }
-
-    /// Writes these leases too, unless that has failed before.
-    async fn add(&mut self, archive: &Archive, leases: &[Leased]) {
-        if self.refusal.is_none() {
-            let lease = self.lease.get_or_insert_with(|| ReaderLease::new(&archive.bucket, &ids::random_hex(8)));
-            self.refusal = lease.add(archive, leases).await;
-        }
-    }
-
-    /// Writes this lease too, at the archive's [`LeaseTime`].
-    #[boxed]
-    async fn add_in_time(&mut self, archive: &Archive, leased: Leased) {
-        match archive.lease_time {
-            LeaseTime::AtOnce => self.add(archive, &[leased]).await,
-            LeaseTime::AfterDelay => self.add_after_delay(archive, leased),
-            LeaseTime::AtExecution => {}
-        }
-    }
-
-    /// Writes this lease too, unless the leases end within [`VIEW_DELAY`].
-    fn add_after_delay(&mut self, archive: &Archive, leased: Leased) {
-        // the task must not keep the leases alive
-        let leases = Arc::downgrade(&archive.leases);
-        let archive = archive.for_view();
-        self.delayed.spawn(async move {
-            tokio::time::sleep(VIEW_DELAY).await;
-            if let Some(leases) = leases.upgrade() {
-                leases.lock().await.add(&archive, &[leased]).await;
-            }
-        });
-    }
-}
-
-impl LeaseTime {
-    /// That of a configuration's archive in this process.
-    pub(super) fn choose(config: &Config) -> Self {
-        match HOLDS_ONLY_EXECUTIONS.get() {
-            Some(true) => Self::AtExecution,
-            // each lease that cannot be deleted stays as an empty file
-            _ if config.append_only => Self::AfterDelay,
-            _ => Self::AtOnce,
-        }
-    }
-}
-
-/// Without a runtime, the leases end by themselves.
-impl Drop for Leases {
-    fn drop(&mut self) {
-        if let (Some(lease), Ok(runtime)) = (self.lease.take(), tokio::runtime::Handle::try_current()) {
-            let release = runtime.spawn(lease.release());
-            let mut releases = lock(&RELEASES);
-            releases.retain(|release| !release.is_finished());
-            releases.push(release);
-        }
-    }
-}
-
 impl ReaderLease {
     /// A lease that holds nothing yet.
-    fn new(bucket: &Bucket, nonce: &str) -> Self {
+    pub(super) fn new(bucket: &Bucket, nonce: &str) -> Self {
         let (bucket, nonce) = (bucket.clone(), nonce.to_owned());
         Self { bucket, nonce, names: Arc::default(), cleanup: JoinSet::new(), renewal: None }
     }
 
     /// Writes these leases too. Returns why it does not: the archive is a replica, or can't be written.
-    async fn add(&mut self, archive: &Archive, leases: &[Leased]) -> Option<String> {
+    pub(super) async fn add(&mut self, archive: &Archive, leases: &[Leased]) -> Option<String> {
         let name_for = |leased: &Leased| match *leased {
             Leased::Point(timeline, revision) => name_of((timeline, revision), &self.nonce),
             Leased::Everything => format!("{OF_EVERYTHING}{}", self.nonce),
@@ -276,7 +86,7 @@ impl ReaderLease {
 
     /// Ends the leases. One that can't be removed is emptied; if that fails too, it ends by itself.
     #[boxed]
-    async fn release(mut self) {
+    pub(super) async fn release(mut self) {
         self.cleanup.shutdown().await;
         if let Some(Renewal { stop, ended }) = self.renewal.take() {
             // a write that is under way would bring the lease back
@@ -331,18 +141,6 @@ impl Renewal {
         })?;
         Ok(Self { stop, ended })
     }
-}
-
-/// Says whether reading a point writes no lease in this process. Only the first call counts, and the program makes that before
-/// it runs a command.
-pub fn hold_only_executions(is_so: bool) {
-    let _ = HOLDS_ONLY_EXECUTIONS.set(is_so);
-}
-
-/// Waits until the leases of all dropped archives are removed. A process calls it before its runtime ends.
-pub async fn finish_releases() {
-    let releases = std::mem::take(&mut *lock(&RELEASES));
-    futures::future::join_all(releases).await;
 }
 
 /// Holds a point beyond the end of this process, for the workers of a recovery. Fails if the point is gone already.
@@ -430,11 +228,11 @@ async fn write(bucket: &Bucket, names: &BTreeSet<String>) -> Result<()> {
     Ok(())
 }
 
-fn report_refusal(why: &str, reporter: &Reporter) {
+pub(super) fn report_refusal(why: &str, reporter: &Reporter) {
     reporter.info(format!("this point in time is not held against retention while it is read: {why}"));
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -444,10 +242,14 @@ fn is_renewed(name: &str) -> bool {
 }
 
 fn lifetime_ms(name: &str) -> u64 {
-    if name.ends_with(OF_RECOVERY) { RECOVERY_LEASE_MS } else { LEASE_MS }
+    match name {
+        _ if name.starts_with(OF_EVERYTHING) => EVERYTHING_LEASE_MS,
+        _ if name.ends_with(OF_RECOVERY) => RECOVERY_LEASE_MS,
+        _ => LEASE_MS,
+    }
 }
 
-fn name_of((timeline, revision): (TimelineId, Revision), nonce: &str) -> String {
+pub(super) fn name_of((timeline, revision): (TimelineId, Revision), nonce: &str) -> String {
     format!("{FOLDER}{timeline}-{revision}-{nonce}")
 }
 

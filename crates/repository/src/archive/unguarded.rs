@@ -7,7 +7,7 @@ use eyrie_object_storage::progress::Reporter;
 
 use super::Archive;
 use super::catalog::OpenOptions;
-use super::readers::LeaseTime;
+use super::leases::LeaseTime;
 
 /// What only upkeep may do with an [`Archive`]. These methods are a trait's, because only a crate that can name a trait
 /// can call them, and `eyrie-guards` does not list it.

@@ -95,6 +95,8 @@ impl History {
 
     async fn print(&self) -> Result<i32> {
         let (config, archive) = self.settings.archive_with(&self.identity)?;
+        // a closed pipe ends the process, which would leave a lease on everything
+        let archive = archive.for_view();
         let mut reading = archive.read_catalog().await?;
         for damage in reading.damage.iter().filter(|damage| !differs_from_pin(damage)) {
             eprintln!("Warning: the archive's catalog is damaged: {damage}");
@@ -143,10 +145,6 @@ impl History {
             return Ok(DONE);
         }
 
-        // from here on, each round reads only the newest files
-        archive.release_holds().await;
-        let archive = archive.for_view();
-        history.set_archive(archive.clone());
         loop {
             archive.release_holds().await;
             tokio::time::sleep(FOLLOW_EVERY).await;

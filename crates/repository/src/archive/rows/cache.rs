@@ -20,7 +20,7 @@ use futures::{StreamExt, TryStreamExt};
 use super::{PartReader, request, verify};
 use crate::archive::archive_reader::{create_temporary, temporary_fault};
 use crate::archive::download;
-use crate::archive::readers::Read;
+use crate::archive::leases::Read;
 use crate::limits::{
     PACK_BLOCK_LEN, ROWS_CACHE_LEN_MAX, ROWS_CACHE_SPACE_DIVISOR, ROWS_LARGE_FETCHES_PER_CALL, ROWS_SMALL_FILE_LEN_MAX,
 };
