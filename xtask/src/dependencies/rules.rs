@@ -413,6 +413,7 @@ pub(super) const RULES: &[Rule] = &[
             "serde",
             "serde_json",
             "sha2",
+            "thiserror",
             "tokio",
         ],
         tools: &["eyrie-test-support", "base64", "eyrie-repository", "proptest", "tempfile"],
