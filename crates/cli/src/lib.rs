@@ -62,6 +62,11 @@ pub fn main() -> ! {
     let program = program.to_string_lossy().into_owned();
     let args: Vec<OsString> = args.collect();
     let called = Path::new(&program).file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+    if args.first().is_none_or(|command| command != "backup") {
+        // only the first call counts, so no other command can turn its leases off
+        eyrie_repository::archive::readers::hold_only_executions(false);
+    }
+
     let (Ok(code) | Err(code)) = match called.as_str() {
         "etcd" => match args.first().and_then(|word| proxy::COMMANDS.into_iter().find(|command| word == command)) {
             Some(command) => Err(proxy::refuse(command)),

@@ -37,16 +37,12 @@ pub struct Archive {
     pub row_cache: RowCache,
     pub(super) pin: Option<PinFile>,
     /// A record that it must have, instead of the pin's.
-    pub(super) expected: Option<Link>,
+    expected: Option<Link>,
     /// Whether a command that writes to it stops a running backup, instead of asking that to write.
     takes_over: bool,
     /// Gets its warnings.
     reporter: Option<Reporter>,
-    pin_warning: Arc<Once>,
-    mismatch_warning: Arc<Once>,
-    unchecked_warning: Arc<Once>,
-    /// Whether it is a replica, by its last reading.
-    is_replica: Arc<Mutex<Option<bool>>>,
+    reviews: Arc<Reviews>,
     /// Where an intact copy of a damaged file may be.
     pub(super) copies: Arc<OtherCopies>,
     /// Whether a reader uses other files in the place of a damaged one.
@@ -55,6 +51,22 @@ pub struct Archive {
     pub(super) shared: Option<SharedReading>,
     pub(super) leases: Arc<Leases>,
     pub(super) lease_time: LeaseTime,
+}
+
+/// What came of comparing an archive's catalog with its pin.
+struct Reviews {
+    /// Whether it is a replica, by the last reading that was compared.
+    is_replica: Mutex<Option<bool>>,
+    pin_warning: Once,
+    mismatch_warning: Once,
+    unchecked_warning: Once,
+}
+
+impl Default for Reviews {
+    fn default() -> Self {
+        let is_replica = Mutex::default();
+        Self { is_replica, pin_warning: Once::new(), mismatch_warning: Once::new(), unchecked_warning: Once::new() }
+    }
 }
 
 /// The last reading of a catalog, and when it began.
@@ -91,16 +103,19 @@ impl Archive {
             expected: None,
             takes_over: false,
             reporter: None,
-            pin_warning: Arc::new(Once::new()),
-            mismatch_warning: Arc::new(Once::new()),
-            unchecked_warning: Arc::new(Once::new()),
-            is_replica: Arc::default(),
+            reviews: Arc::default(),
             copies: Arc::default(),
             avoids_damage: true,
             shared: None,
             leases: Arc::default(),
             lease_time: LeaseTime::AtExecution,
         }
+    }
+
+    /// A silent clone with this record in the place of the pin. Its readings do not count as comparisons with the pin.
+    pub(super) fn replace_pin(&self, expected: Option<Link>) -> Self {
+        let silent = self.clone().reporting_to(Reporter::none());
+        Self { pin: None, expected, shared: None, reviews: Arc::default(), ..silent }
     }
 
     /// Sends its warnings to this reporter.
@@ -206,10 +221,11 @@ impl Archive {
 
     /// Warns, once, of a catalog that contradicts the pin: a command that ignores the damage must not look successful.
     pub(super) fn review(&self, reading: Reading) -> Reading {
-        *self.is_replica.lock().unwrap_or_else(PoisonError::into_inner) = Some(reading.catalog.replica().is_some());
+        *self.reviews.is_replica.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some(reading.catalog.replica().is_some());
 
         if let Some(damage) = reading.damage.iter().find(|damage| differs_from_pin(damage)) {
-            self.warn_once(&self.mismatch_warning, format!("the archive's catalog is damaged: {damage}"));
+            self.warn_once(&self.reviews.mismatch_warning, format!("the archive's catalog is damaged: {damage}"));
         }
         reading
     }
@@ -228,7 +244,10 @@ impl Archive {
             Err(_) => "the archive did not respond in time".to_owned(),
         };
         if self.pinned().is_some() {
-            self.warn_once(&self.unchecked_warning, format!("cannot compare the catalog with the pin file: {cause}"));
+            self.warn_once(
+                &self.reviews.unchecked_warning,
+                format!("cannot compare the catalog with the pin file: {cause}"),
+            );
         }
     }
 
@@ -246,7 +265,7 @@ impl Archive {
 
     /// Whether it is a replica, by any reading that it has.
     pub(super) async fn is_replica(&self) -> Result<bool> {
-        let known = *self.is_replica.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = *self.reviews.is_replica.lock().unwrap_or_else(PoisonError::into_inner);
         match known {
             Some(is_replica) => Ok(is_replica),
             None => Ok(self.read_recent_catalog().await?.catalog.replica().is_some()),
@@ -262,7 +281,7 @@ impl Archive {
     pub fn pinned(&self) -> Option<Link> {
         let Some(pin) = &self.pin else { return self.expected };
         pin.read().unwrap_or_else(|error| {
-            self.warn_once(&self.pin_warning, error.to_string());
+            self.warn_once(&self.reviews.pin_warning, error.to_string());
             None
         })
     }

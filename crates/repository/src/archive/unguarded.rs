@@ -45,9 +45,7 @@ impl Unguarded for Archive {
     }
 
     fn expecting(&self, record: Option<Link>) -> Self {
-        let mut archive = self.clone().reporting_to(Reporter::none());
-        (archive.pin, archive.expected, archive.shared) = (None, record, None);
-        archive
+        self.replace_pin(record)
     }
 
     fn holding_at_once(mut self) -> Self {
