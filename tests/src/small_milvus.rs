@@ -117,12 +117,17 @@ impl SmallMilvus {
         Ok(std::fs::write(file, text)?)
     }
 
-    /// Runs `eyrie backup` with the configuration, in the installation's folder. Words are separated by spaces.
-    pub fn backup(&self, line: &str) -> Result<Outcome> {
+    /// `eyrie backup` with the configuration, in the installation's folder. Words are separated by spaces.
+    pub fn backup_command(&self, line: &str) -> Result<Command> {
         let words: Vec<&str> = line.split_whitespace().chain(["--config", "eyrie.yaml"]).collect();
         let mut command = self.eyrie.command(&words)?;
         command.current_dir(self.dir.path()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let output = bounded(&mut command, COMMAND_TIMEOUT)?;
+        Ok(command)
+    }
+
+    /// Runs such a command.
+    pub fn backup(&self, line: &str) -> Result<Outcome> {
+        let output = bounded(&mut self.backup_command(line)?, COMMAND_TIMEOUT)?;
 
         let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
         let text = format!("{stdout}{}", String::from_utf8_lossy(&output.stderr));

@@ -1,10 +1,12 @@
 //! No command is silent about a catalog that contradicts the pin, and none reads a point that it does not hold.
 
 use std::fs;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use eyrie_tests::files::files;
 use eyrie_tests::small_milvus::{PAUSE, SmallMilvus, log_name};
+use eyrie_tests::store::bounded;
 
 #[test]
 fn every_reader_warns_once_of_a_rolled_back_archive() -> Result<()> {
@@ -36,6 +38,20 @@ fn readers_leave_no_lease() -> Result<()> {
         ensure!(list_leases(&milvus)?.is_empty(), "`{line}`");
     }
     ensure!(milvus.backup("get no-such-object --to saved")?.code == 2 && list_leases(&milvus)?.is_empty());
+    Ok(())
+}
+
+#[test]
+fn history_into_a_closed_pipe_leaves_no_lease() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    take_with(&milvus, 1)?;
+    take_with(&milvus, 2)?;
+
+    let (reader, writer) = std::io::pipe()?;
+    drop(reader);
+    let status =
+        bounded(milvus.backup_command("history --output json")?.stdout(writer), Duration::from_secs(120))?.status;
+    ensure!(status.code() == Some(141) && list_leases(&milvus)?.is_empty(), "{status}");
     Ok(())
 }
 

@@ -5,9 +5,12 @@ use std::io::Write;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use eyrie_text::{safe_json, safe_text};
+use tokio::sync::Notify;
 
 /// Exit code for a closed pipe (128 + SIGPIPE).
 const CLOSED_PIPE: i32 = 141;
+
+static PIPE_CLOSED: Notify = Notify::const_new();
 
 /// Takes the place of the standard macro in this crate, so that no message can bypass [`error_line`].
 macro_rules! eprintln {
@@ -41,10 +44,36 @@ pub(crate) fn out(text: &str) {
 
 /// As [`out`], but unchanged: for a file that the user asked for, and that a program will read.
 pub(crate) fn file_content(text: &str) {
-    let mut stdout = std::io::stdout().lock();
-    if stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()).is_err() {
+    if write_out(text).is_err() {
         std::process::exit(CLOSED_PIPE);
     }
+}
+
+/// As [`out`], for a command that must clean up: a closed pipe ends [`until_pipe_closes`] instead of the process.
+pub(crate) fn stream(text: &str) {
+    if write_out(&sanitize(text)).is_err() {
+        PIPE_CLOSED.notify_one();
+    }
+}
+
+/// Runs a command until it ends, or [`stream`] finds the pipe closed.
+pub(crate) async fn until_pipe_closes<E>(command: impl Future<Output = Result<i32, E>>) -> Result<i32, E> {
+    let run = async {
+        let code = command.await;
+        // the last write may have failed
+        tokio::task::yield_now().await;
+        code
+    };
+    tokio::select! {
+        biased;
+        () = PIPE_CLOSED.notified() => Ok(CLOSED_PIPE),
+        code = run => code,
+    }
+}
+
+fn write_out(text: &str) -> std::io::Result<()> {
+    let mut stdout = std::io::stdout().lock();
+    stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush())
 }
 
 /// Prints one line of a running server, which continues even if the pipe is closed.

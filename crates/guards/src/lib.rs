@@ -1,7 +1,8 @@
 //! The part of `eyrie-repository` whose readers compare the catalog with the pin, and hold their point.
 //!
 //! `restore`, `agent`, `console` and `cli` depend on this crate under the name `eyrie_repository`, and not on the one behind
-//! it. So what is not listed here does not exist for them. List nothing that reads an archive from a plain `Bucket`.
+//! it. They reach only what is listed here, with the public methods of its types. None of these may read an archive's data
+//! without the pin and the hold.
 //!
 //! A command reads a point like this:
 //!
@@ -13,7 +14,8 @@
 //!     Ok(chosen.hold().await.keys().await?.pairs.len())
 //! }
 //! ```
-//! A point that is not held has no data:
+//! [`HeldPoint::files`] reads the objects that [`Archive::objects_at`] lists, and the files of the catalog's row logs
+//! (`Timeline::rows`). A point that is not held has no data:
 //!
 //! ```compile_fail,E0599
 //! fn read(chosen: eyrie_guards::ChosenPoint) {

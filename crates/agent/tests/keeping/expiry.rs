@@ -382,7 +382,7 @@ async fn a_reader_of_another_points_file_holds_everything() {
             let _ = held.files().read_segment(&other.tail[0]).await;
         }
         let before = data(&contents(&bucket).await);
-        run(&bucket).await.unwrap();
+        assert!(run(&bucket).await.unwrap().prepared.plan.is_all_held);
         let is_orphan = |name: &&String| name.contains("orphan");
         let after = data(&contents(&bucket).await);
         assert_eq!(before.difference(&after).find(|name| !is_orphan(name)), None);
@@ -391,6 +391,19 @@ async fn a_reader_of_another_points_file_holds_everything() {
         run(&bucket).await.unwrap();
         assert_eq!(state(&read(&bucket).await, 25), Completeness::Lost);
     }
+}
+
+#[tokio::test]
+async fn a_stream_that_outlasts_a_release_is_held_again() {
+    let Sample { bucket, catalog, .. } = archive().await;
+    let reader = open_without_keys(&bucket).holding_at_once();
+    let entry = reader.read_index(&catalog).await.unwrap().get("files/day-01").unwrap();
+    let mut stream = reader.hold((TimelineId(1), Revision(25))).await.open_range(&entry, 0..1).await.unwrap().bytes;
+    reader.release_holds().await;
+
+    futures::StreamExt::next(&mut stream).await.unwrap().unwrap();
+    run(&bucket).await.unwrap();
+    assert!(bucket.stat("objects/files/day-01").await.unwrap().is_some());
 }
 
 #[tokio::test]

@@ -34,6 +34,9 @@ pub struct ExpirePlan {
     /// Set if ages are counted only up to this time, since a long pause or a jump of the clock follows it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ages_until_ms: Option<UnixMillis>,
+    /// Whether a running command holds all points in time.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_all_held: bool,
     /// The state of the catalog for which the plan is valid.
     #[serde(skip)]
     pub(super) head: Option<Link>,
@@ -137,6 +140,7 @@ pub fn plan(catalog: &Catalog, policy: &Policy, now: UnixMillis) -> Result<Expir
     let mut plan = ExpirePlan {
         items,
         ages_until_ms: (planner.ages.until_ms < now).then_some(planner.ages.until_ms),
+        is_all_held: catalog.is_all_held,
         kept: Vec::new(),
         needed: Vec::new(),
         policy: policy.to_string(),

@@ -109,6 +109,10 @@ impl Expire {
         if plan.policy == Policy::keeping_all().to_string() {
             page += &format!("To free space, {}.\n", expire::CHOOSE_POLICY);
         }
+        if plan.is_all_held {
+            page += "No point in time is deleted, because another command is reading across the archive. Try again after \
+                     that command has ended, or 15 minutes after it was interrupted.\n";
+        }
         if let Some(until) = plan.ages_until_ms {
             page += &format!(
                 "Ages are counted up to {until}: after that time, the backup paused for days or the clock jumped.\n"

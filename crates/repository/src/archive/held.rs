@@ -117,6 +117,12 @@ impl Archive {
 }
 
 impl Hold {
+    /// Holds the point, and what is about to be read.
+    async fn keep(&self, read: Read<'_>) {
+        self.keep_point().await;
+        self.archive.cover(read).await;
+    }
+
     /// Holds the point, unless it was held since the last release.
     async fn keep_point(&self) {
         if let Some((timeline, revision)) = self.point {
@@ -189,13 +195,13 @@ impl HeldFiles {
     /// The content of an object. The stream ends with an error if its hash is wrong, or if it is a log of zeros.
     pub async fn stream_object(&self, entry: &Entry) -> Result<BoxStream<'static, Result<Bytes>>> {
         let stored = download::open_stored(self.bucket_for(Read::Object(entry)).await, &entry.stored).await?;
-        Ok(self.hold_during(download::object_stream(stored, entry, &self.identities).await?))
+        Ok(self.hold_during(entry, download::object_stream(stored, entry, &self.identities).await?))
     }
 
     /// The same for a caller that verifies it.
     pub async fn stream_unverified_object(&self, entry: &Entry) -> Result<BoxStream<'static, Result<Bytes>>> {
         let stored = download::open_stored(self.bucket_for(Read::Object(entry)).await, &entry.stored).await?;
-        Ok(self.hold_during(download::decoded(stored, entry, &self.identities).await?))
+        Ok(self.hold_during(entry, download::decoded(stored, entry, &self.identities).await?))
     }
 
     /// Checks that an object exists with its length, or with `read` its complete content.
@@ -208,7 +214,7 @@ impl HeldFiles {
         let (file, offset) = download::locate(&entry.stored.path);
         let range = range.start.saturating_add(offset)..range.end.saturating_add(offset);
         let mut reading = self.bucket_for(Read::Object(entry)).await.read_stream(file.as_str(), range).await?;
-        reading.bytes = self.hold_during(reading.bytes);
+        reading.bytes = self.hold_during(entry, reading.bytes);
         Ok(reading)
     }
 
@@ -240,16 +246,26 @@ impl HeldFiles {
         rows::read_counts(self.bucket_for(Read::File(&file.stored.path)).await, file).await
     }
 
-    /// Keeps the lease as long as the stream exists.
-    pub(super) fn hold_during<T: 'static>(&self, stream: BoxStream<'static, T>) -> BoxStream<'static, T> {
-        let hold = self.hold.clone();
-        stream.inspect(move |_| _ = Arc::as_ptr(&hold)).boxed()
+    /// Holds an object as long as its stream exists, also after a release.
+    pub(super) fn hold_during<T: Send + 'static>(
+        &self,
+        entry: &Entry,
+        stream: BoxStream<'static, T>,
+    ) -> BoxStream<'static, T> {
+        let held = Arc::new((self.hold.clone(), entry.clone()));
+        let pass_on = move |chunk| {
+            let held = held.clone();
+            async move {
+                held.0.keep(Read::Object(&held.1)).await;
+                chunk
+            }
+        };
+        stream.then(pass_on).boxed()
     }
 
     /// The bucket, once what is to be read from it is held.
     pub(super) async fn bucket_for(&self, read: Read<'_>) -> &Bucket {
-        self.hold.keep_point().await;
-        self.hold.archive.cover(read).await;
+        self.hold.keep(read).await;
         &self.bucket
     }
 

@@ -14,7 +14,7 @@ use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::Reporter;
 use futures::FutureExt;
 use futures::future::Shared;
-use tokio::sync::oneshot;
+use tokio::sync::{RwLock, oneshot};
 use tokio::task::{JoinHandle, JoinSet};
 
 use super::Archive;
@@ -26,6 +26,9 @@ const VIEW_DELAY: Duration = Duration::from_secs(3);
 
 /// The releases of archives that were dropped while they held points.
 static RELEASES: Mutex<Vec<JoinHandle<()>>> = Mutex::new(Vec::new());
+
+/// Shared by the tasks that are writing a lease. Each keeps the leases of its archive from being dropped.
+static WRITES: RwLock<()> = RwLock::const_new(());
 
 /// Whether the program only shows a plan, or works under the lease of a recovery.
 static HOLDS_ONLY_EXECUTIONS: OnceLock<bool> = OnceLock::new();
@@ -210,6 +213,8 @@ impl Wanted {
             if let Some(delay) = delay {
                 tokio::time::sleep(delay).await;
             }
+
+            let _writing = WRITES.read().await;
             if let Some(leases) = leases.upgrade() {
                 leases.written.lock().await.add_for_read(&archive, leased).await;
             }
@@ -268,6 +273,7 @@ pub fn hold_only_executions(is_so: bool) {
 
 /// Waits until the leases of all dropped archives are removed. A process calls it before its runtime ends.
 pub async fn finish_releases() {
+    drop(WRITES.write().await);
     let releases = std::mem::take(&mut *lock(&RELEASES));
     futures::future::join_all(releases).await;
 }

@@ -84,7 +84,7 @@ impl StoredObject {
     /// The file is missing or has another length, no private key matches, or the bucket failed.
     pub async fn stream(&self, files: &HeldFiles) -> Result<BoxStream<'static, Result<Bytes>>> {
         let stored = self.open(files.bucket_for(Read::Object(&self.entry)).await).await?;
-        Ok(files.hold_during(download::object_stream(stored, &self.entry, &files.identities).await?))
+        Ok(files.hold_during(&self.entry, download::object_stream(stored, &self.entry, &files.identities).await?))
     }
 
     async fn open(&self, archive: &Bucket) -> Result<Reading> {

@@ -45,6 +45,8 @@ pub(super) struct ReaderLease {
     nonce: String,
     /// Shared with the renewal.
     names: Arc<Mutex<BTreeSet<String>>>,
+    /// Those whose write did not end in time, and may still succeed.
+    unconfirmed: BTreeSet<String>,
     cleanup: JoinSet<()>,
     renewal: Option<Renewal>,
 }
@@ -61,7 +63,14 @@ impl ReaderLease {
     /// A lease that holds nothing yet.
     pub(super) fn new(bucket: &Bucket, nonce: &str) -> Self {
         let (bucket, nonce) = (bucket.clone(), nonce.to_owned());
-        Self { bucket, nonce, names: Arc::default(), cleanup: JoinSet::new(), renewal: None }
+        Self {
+            bucket,
+            nonce,
+            names: Arc::default(),
+            unconfirmed: BTreeSet::new(),
+            cleanup: JoinSet::new(),
+            renewal: None,
+        }
     }
 
     /// Writes these leases too. Returns why it does not: the archive is a replica, or can't be written.
@@ -76,11 +85,14 @@ impl ReaderLease {
             return None;
         }
 
-        match tokio::time::timeout(WAIT_LIMIT, self.begin(archive, names)).await {
+        match tokio::time::timeout(WAIT_LIMIT, self.begin(archive, names.clone())).await {
             Ok(Ok(true)) => None,
             Ok(Ok(false)) => Some("a replica is not changed".to_owned()),
             Ok(Err(error)) => Some(error.what()),
-            Err(_) => Some("the archive did not respond in time".to_owned()),
+            Err(_) => {
+                self.unconfirmed.extend(names);
+                Some("the archive did not respond in time".to_owned())
+            }
         }
     }
 
@@ -94,7 +106,7 @@ impl ReaderLease {
             let _ = tokio::time::timeout(WAIT_LIMIT, ended).await;
         }
 
-        let (bucket, names) = (&self.bucket, lock(&self.names).clone());
+        let (bucket, names) = (&self.bucket, &*lock(&self.names) | &self.unconfirmed);
         let removals = futures::future::join_all(names.iter().map(|name| async move {
             if bucket.delete(name).await.is_err() {
                 let _ = bucket.put(name, Vec::new()).await;

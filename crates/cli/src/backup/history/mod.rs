@@ -25,7 +25,7 @@ use self::drops::Drops;
 use self::highlights::Highlights;
 use super::settings::Settings;
 use super::{DONE, Output, until_stopped};
-use crate::output::out;
+use crate::output::{stream, until_pipe_closes};
 use crate::serve::flags::nearest_of;
 
 #[derive(clap::Args)]
@@ -90,13 +90,13 @@ struct Printer {
 
 impl History {
     pub(super) async fn run(self) -> Result<i32> {
-        if self.follow { until_stopped(self.print()).await } else { self.print().await }
+        // a lease that stayed behind would stop retention
+        let printed = until_pipe_closes(Box::pin(self.print()));
+        if self.follow { until_stopped(printed).await } else { printed.await }
     }
 
     async fn print(&self) -> Result<i32> {
         let (config, archive) = self.settings.archive_with(&self.identity)?;
-        // a closed pipe ends the process, which would leave a lease on everything
-        let archive = archive.for_view();
         let mut reading = archive.read_catalog().await?;
         for damage in reading.damage.iter().filter(|damage| !differs_from_pin(damage)) {
             eprintln!("Warning: the archive's catalog is damaged: {damage}");
@@ -145,6 +145,10 @@ impl History {
             return Ok(DONE);
         }
 
+        // from here on, each round reads only the newest files
+        archive.release_holds().await;
+        let archive = archive.for_view();
+        history.set_archive(archive.clone());
         loop {
             archive.release_holds().await;
             tokio::time::sleep(FOLLOW_EVERY).await;
@@ -280,7 +284,7 @@ impl Printer {
             if let Some(command) = self.drops.write_exact_command(&entry) {
                 line["command"] = command.into();
             }
-            return out(&format!("{line}\n"));
+            return stream(&format!("{line}\n"));
         }
         let at = entry.at;
         let root = entry.what.in_milvus().filter(|_| self.drops.names_roots);
@@ -296,10 +300,10 @@ impl Printer {
         let line = format!("{}  {root}{text}{mark}  revision {}{timeline}\n", local_time(at.at_ms), at.revision);
         match &mut self.highlights {
             Some(highlights) => highlights.add(&entry, line),
-            None => out(&line),
+            None => stream(&line),
         }
         if let Some(highlights) = self.highlights.take_if(|highlights| highlights.is_full()) {
-            out(&highlights.into_lines());
+            stream(&highlights.into_lines());
         }
 
         if !is_of_undo && let Some(runs) = &mut self.runs {
@@ -310,7 +314,7 @@ impl Printer {
 
     fn print_held(&mut self) {
         if let Some(highlights) = self.highlights.take() {
-            out(&highlights.into_page(self.runs.as_ref().and_then(WriteRuns::largest_delete)));
+            stream(&highlights.into_page(self.runs.as_ref().and_then(WriteRuns::largest_delete)));
         }
     }
 }

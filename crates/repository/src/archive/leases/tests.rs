@@ -74,7 +74,11 @@ async fn a_hold_compares_the_catalog_with_the_pin_if_no_reading_did() {
     let events = Arc::new(Mutex::new(Vec::new()));
     let received = events.clone();
     let reporter = Reporter::new(move |event| lock(&events).push(event));
-    Archive::new(bucket, &Identities::default(), pin).reporting_to(reporter).hold(POINT).await;
+    let archive = Archive::new(bucket, &Identities::default(), pin).reporting_to(reporter);
+    for record in [None, archive.pinned()] {
+        archive.expecting(record).read_catalog().await.unwrap();
+    }
+    archive.hold(POINT).await;
     assert!(matches!(lock(&received)[..], [Event::Warning(_)]), "{received:?}");
 }
 
@@ -117,6 +121,22 @@ async fn a_read_that_is_no_longer_polled_blocks_no_other() {
     let other = files.bucket_for(Read::File(&name));
     tokio::time::timeout(Duration::from_secs(120), other).await.unwrap();
     assert!(bucket.has_any(OF_EVERYTHING).await.unwrap());
+}
+
+#[tokio::test]
+async fn a_lease_that_is_being_written_when_its_archive_is_dropped_is_removed() {
+    let (_folder, bucket) = create_archive().await;
+    let (archive, files) = (Archive::of(&bucket).holding_at_once(), KeptFiles::default());
+    let leases = Arc::downgrade(&archive.leases);
+    assert!(archive.hold_for_reading(Leased::Everything, &files).now_or_never().is_none());
+    while leases.strong_count() == 1 {
+        tokio::task::yield_now().await;
+    }
+
+    drop(archive);
+    finish_releases().await;
+    assert_eq!(leases.strong_count(), 0);
+    assert!(!bucket.has_any(FOLDER).await.unwrap());
 }
 
 #[tokio::test]
