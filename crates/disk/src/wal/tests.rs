@@ -23,6 +23,35 @@ fn a_failed_write_or_sync_is_final() {
 }
 
 #[test]
+fn a_segment_is_synced_with_its_end_record_before_the_next_one_exists() {
+    type Operation = fn(&mut Wal, &LogStart) -> Result<(), Error>;
+    let operations: [(&str, Operation); 5] = [
+        ("rotate", |wal, _| wal.rotate()),
+        ("append", |wal, _| wal.append(&[], Some(&VOTE))),
+        ("reserve", |wal, _| wal.reserve(1, 1)),
+        ("release", |wal, start| wal.release_before(start)),
+        ("restart", |wal, start| wal.restart_after(start, VOTE)),
+    ];
+    let start = LogStart { index: 1, term: 1, ..LogStart::default() };
+    for (name, operation) in operations {
+        // What needs the sync: the end record, that and an append, or an append that has left no room for it.
+        for (unused, unsynced) in [(SYNC_MARKER_LEN, 0), (SYNC_MARKER_LEN, HARD_STATE_LEN), (0, HARD_STATE_LEN)] {
+            let case = format!("{name} with {unused} unused and {unsynced} unsynced bytes");
+            let dir = tempfile::tempdir().unwrap();
+            let mut wal = Wal::create(dir.path(), META, &LogStart::default(), SMALL).unwrap();
+            wal.file = File::options().write(true).open("/dev/null").unwrap();
+            wal.offset = wal.current().len - unused;
+            wal.synced = wal.offset - unsynced;
+
+            assert_eq!(operation(&mut wal, &start).err().map(|error| error.kind), Some(ErrorKind::Io), "{case}");
+            assert_eq!(wal.unused_bytes(), 0, "{case}: the end record is written before the sync");
+            assert_eq!(recover::list(dir.path()).unwrap().len(), 1, "{case}");
+            assert_eq!(wal.sync().unwrap_err().kind, ErrorKind::Poisoned, "{case}");
+        }
+    }
+}
+
+#[test]
 fn a_segment_is_synced_before_it_is_named_and_its_directory_afterwards() {
     let dir = tempfile::tempdir().unwrap();
     let head = SegmentHead {
