@@ -15,6 +15,7 @@ use eyrie_capture::tail::commands::TailHandle;
 use eyrie_milvus_backup::scheduled::{self, ScheduledRun};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
+use eyrie_repository::archive::readers::finish_releases;
 use eyrie_repository::archive::state_file;
 use eyrie_repository::config::{AgentSection, Config, When};
 use eyrie_repository::{Archive, progress, threads};
@@ -387,6 +388,7 @@ async fn on_own_thread<T: Send + 'static, E: Into<AgentError>>(
                 result = work() => drop(sender.send(result.map_err(Into::into))),
                 () = sender.closed() => {}
             }
+            finish_releases().await;
         }),
     };
     let thread = threads::configure(job.name()).spawn(run);

@@ -45,8 +45,8 @@ pub(super) struct ReaderLease {
     nonce: String,
     /// Shared with the renewal.
     names: Arc<Mutex<BTreeSet<String>>>,
-    /// Those whose write did not end in time, and may still succeed.
-    unconfirmed: BTreeSet<String>,
+    /// All whose write has begun. One that failed or was cancelled may exist too.
+    attempted: BTreeSet<String>,
     cleanup: JoinSet<()>,
     renewal: Option<Renewal>,
 }
@@ -67,7 +67,7 @@ impl ReaderLease {
             bucket,
             nonce,
             names: Arc::default(),
-            unconfirmed: BTreeSet::new(),
+            attempted: BTreeSet::new(),
             cleanup: JoinSet::new(),
             renewal: None,
         }
@@ -85,14 +85,11 @@ impl ReaderLease {
             return None;
         }
 
-        match tokio::time::timeout(WAIT_LIMIT, self.begin(archive, names.clone())).await {
+        match tokio::time::timeout(WAIT_LIMIT, self.begin(archive, names)).await {
             Ok(Ok(true)) => None,
             Ok(Ok(false)) => Some("a replica is not changed".to_owned()),
             Ok(Err(error)) => Some(error.what()),
-            Err(_) => {
-                self.unconfirmed.extend(names);
-                Some("the archive did not respond in time".to_owned())
-            }
+            Err(_) => Some("the archive did not respond in time".to_owned()),
         }
     }
 
@@ -106,8 +103,8 @@ impl ReaderLease {
             let _ = tokio::time::timeout(WAIT_LIMIT, ended).await;
         }
 
-        let (bucket, names) = (&self.bucket, &*lock(&self.names) | &self.unconfirmed);
-        let removals = futures::future::join_all(names.iter().map(|name| async move {
+        let bucket = &self.bucket;
+        let removals = futures::future::join_all(self.attempted.iter().map(|name| async move {
             if bucket.delete(name).await.is_err() {
                 let _ = bucket.put(name, Vec::new()).await;
             }
@@ -120,6 +117,7 @@ impl ReaderLease {
         if archive.is_replica().await? {
             return Ok(false);
         }
+        self.attempted.extend(names.clone());
         write(&self.bucket, &names).await?;
         lock(&self.names).extend(names);
         if self.renewal.is_some() {
@@ -186,8 +184,7 @@ pub async fn renew_for_recovery(archive: &Archive) {
 pub async fn release_for_recovery(archive: &Archive, point: (TimelineId, Revision)) {
     let name = name_of(point, OF_RECOVERY);
     if matches!(archive.bucket.stat(&name).await, Ok(Some(_))) {
-        let names = Arc::new(Mutex::new(BTreeSet::from([name])));
-        ReaderLease { names, ..ReaderLease::new(&archive.bucket, OF_RECOVERY) }.release().await;
+        ReaderLease { attempted: [name].into(), ..ReaderLease::new(&archive.bucket, OF_RECOVERY) }.release().await;
     }
 }
 

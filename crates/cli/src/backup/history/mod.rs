@@ -140,6 +140,8 @@ impl History {
             }
         }
         if !self.follow {
+            // a closed pipe ends the command here
+            tokio::task::yield_now().await;
             let others = history.list_other_collections();
             self.conclude(&archive, &reading, &printer, &others).await;
             return Ok(DONE);

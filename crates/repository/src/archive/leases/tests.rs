@@ -129,14 +129,19 @@ async fn a_lease_that_is_being_written_when_its_archive_is_dropped_is_removed() 
     let (archive, files) = (Archive::of(&bucket).holding_at_once(), KeptFiles::default());
     let leases = Arc::downgrade(&archive.leases);
     assert!(archive.hold_for_reading(Leased::Everything, &files).now_or_never().is_none());
+    let began = Instant::now();
     while leases.strong_count() == 1 {
+        assert!(began.elapsed() < Duration::from_secs(120), "the write did not begin");
         tokio::task::yield_now().await;
     }
 
     drop(archive);
     finish_releases().await;
     assert_eq!(leases.strong_count(), 0);
-    assert!(!bucket.has_any(FOLDER).await.unwrap());
+    // another test of this process may have awaited the removal
+    while bucket.has_any(FOLDER).await.unwrap() {
+        assert!(began.elapsed() < Duration::from_secs(120), "the lease was not removed");
+    }
 }
 
 #[tokio::test]

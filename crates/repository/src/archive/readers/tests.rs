@@ -28,7 +28,8 @@ async fn a_lease_is_renewed_while_the_thread_of_its_command_is_blocked() {
         std::thread::sleep(Duration::from_millis(5));
     }
     assert!(!bucket.has_any(OF_EVERYTHING).await.unwrap(), "only reads renew the lease on everything");
-    ReaderLease { names, renewal, ..ReaderLease::new(&bucket, "00") }.release().await;
+    let attempted = lock(&names).clone();
+    ReaderLease { attempted, renewal, ..ReaderLease::new(&bucket, "00") }.release().await;
     assert!(!file.exists());
 }
 
