@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use eyrie_tests::files::files;
 use eyrie_tests::small_milvus::{PAUSE, SmallMilvus, log_name};
 use eyrie_tests::store::bounded;
@@ -59,10 +59,8 @@ fn history_into_a_closed_pipe_leaves_no_lease() -> Result<()> {
 fn heavy_history_holds_everything_before_it_reads() -> Result<()> {
     let milvus = SmallMilvus::start()?;
     take_with(&milvus, 1)?;
-    let snapshot = files(&milvus.path("archive"))?.into_keys().find(|name| name.starts_with("full/"));
 
-    let running =
-        milvus.backup_traced("history", "openat", &format!("archive/{}", snapshot.context("no snapshot")?), PAUSE)?;
+    let running = milvus.backup_traced("history", "openat", "archive/full/0001", PAUSE)?;
     running.await_call()?;
     let leases = list_leases(&milvus)?;
     ensure!(leases.len() == 1 && leases[0].starts_with("readers/all-"), "{leases:?}");
