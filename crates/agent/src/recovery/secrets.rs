@@ -18,7 +18,7 @@ use super::signs_of_life::find_listener;
 /// Several are missing. A single one is reported by the step that needs it.
 #[boxed(?Send)]
 pub async fn check_secrets(config: &Config, identities: &Identities, is_plain_rollback: bool) -> Result<()> {
-    let mut needed = Config { milvus: config.milvus.clone(), ..Config::of_archive(config.archive.clone()) };
+    let mut needed = Config { milvus: config.milvus.clone(), archive: config.archive.clone(), ..Config::default() };
     if !is_plain_rollback || find_listener(config).await.is_some() {
         needed.source.clone_from(&config.source);
     }
@@ -58,14 +58,12 @@ fn is_missing(source: &SecretSource) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use eyrie_object_storage::bucket::BucketConfig;
-
     use super::*;
 
     #[tokio::test]
     async fn one_refusal_names_the_missing_secrets_except_those_of_the_agent() {
         let unset = |name: &str| Some(SecretSource::Env(format!("UNSET_{name}")));
-        let mut config = Config::of_archive(BucketConfig::default());
+        let mut config = Config::default();
         config.archive.secret_key = unset("ARCHIVE");
         config.source.password = unset("STORE");
         config.console.admin_token = unset("CONSOLE");

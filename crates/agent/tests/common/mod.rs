@@ -224,7 +224,8 @@ pub(crate) async fn backup(etcd: &Etcd, milvus: Option<&Bucket>, archive: &Bucke
     let config = Config {
         source: SourceSection { endpoints: vec![etcd.endpoint.clone()], ..SourceSection::default() },
         tail: TailSection { segment_age_ms: 200, ..TailSection::default() },
-        ..Config::of_archive(BucketConfig::new(BucketUrl::parse("memory:").unwrap()))
+        archive: BucketConfig::new(BucketUrl::parse("memory:").unwrap()),
+        ..Config::default()
     };
     let milvus = milvus.map(|bucket| MilvusBucket {
         bucket: bucket.clone(),

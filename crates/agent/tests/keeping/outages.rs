@@ -82,7 +82,8 @@ impl Tail {
             source,
             tail: TailSection { segment_age_ms: 200, ..TailSection::default() },
             state: Some(dir.join("state")),
-            ..Config::of_archive(archive.clone())
+            archive: archive.clone(),
+            ..Config::default()
         };
         let heard = Arc::new(Mutex::new(Vec::new()));
         let reporter = {

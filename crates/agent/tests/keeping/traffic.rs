@@ -62,7 +62,7 @@ async fn rows_do_not_wait_for_the_objects_of_the_mirror() {
 #[tokio::test(start_paused = true)]
 async fn the_cost_of_a_month_has_the_requests_to_all_buckets_and_verification_once() {
     for segments in [3_i64, 30] {
-        let mut config = Config::of_archive(memory(&format!("archive-{segments}")));
+        let mut config = Config { archive: memory(&format!("archive-{segments}")), ..Config::default() };
         let replica = format!("{{name: far, archive: 'memory:traffic-replica-{segments}'}}");
         config.replicas.push(yaml_serde::from_str(&replica).unwrap());
         (config.agent.verify, config.agent.verify_data) = (When::never(), When::parse("0 3 * * *").unwrap());
@@ -98,7 +98,7 @@ async fn the_cost_of_a_month_has_the_requests_to_all_buckets_and_verification_on
 
 #[tokio::test(start_paused = true)]
 async fn a_measurement_continues_after_a_restart_without_the_pause() {
-    let config = Config::of_archive(memory("restarted"));
+    let config = Config { archive: memory("restarted"), ..Config::default() };
     let archive = Bucket::open(&config.archive).unwrap();
     for _ in 0..2 {
         let mut meter = TrafficMeter::begin(&config, archive.clone());

@@ -265,7 +265,7 @@ impl Settings {
             Some(path) => crate::config::read(path)?,
             None => {
                 let archive = self.archive.as_ref().ok_or_else(missing_archive)?;
-                Config::of_archive(bucket(archive)?)
+                Config { archive: bucket(archive)?, ..Config::default() }
             }
         };
         self.override_with_flags(config)
@@ -287,7 +287,7 @@ impl Settings {
         match (&self.config, &self.archive) {
             (None, None) if self.etcd.is_empty() && self.config_file().is_some() => self.with_source(),
             (None, _) if self.etcd.is_empty() => Err(missing("--etcd URL")),
-            (None, None) => self.override_with_flags(Config::of_archive(BucketConfig::default())),
+            (None, None) => self.override_with_flags(Config::default()),
             _ => self.with_source(),
         }
     }

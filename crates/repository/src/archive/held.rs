@@ -53,7 +53,7 @@ pub struct HeldFiles {
     hold: Arc<Hold>,
 }
 
-/// What is needed to hold a point again after [`Archive::release_holds`].
+/// What is needed to hold a point, and what is read, also after [`Archive::release_holds`].
 #[derive(Debug)]
 struct Hold {
     archive: Archive,

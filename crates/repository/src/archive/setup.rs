@@ -129,7 +129,7 @@ impl Setup {
     pub fn config_for_restore(&self, archive: &BucketConfig, ask: AskSecret<'_>) -> Result<Config> {
         let stored = self.config()?;
         let source = SourceSection { endpoints: stored.source.endpoints, ..SourceSection::default() };
-        let mut config = Config { source, milvus: stored.milvus, ..Config::of_archive(archive.clone()) };
+        let mut config = Config { source, milvus: stored.milvus, archive: archive.clone(), ..Config::default() };
         let Some(section) = &mut config.milvus else { return Ok(config) };
         (section.user, section.password, section.cert_file, section.key_file) = (None, None, None, None);
 

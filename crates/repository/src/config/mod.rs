@@ -240,11 +240,6 @@ impl Config {
         Duration::from_millis(self.tail.idle_age_ms.min(limit_ms / 4))
     }
 
-    /// A configuration without a source, for commands that only read an archive.
-    pub fn of_archive(archive: BucketConfig) -> Self {
-        Self { archive, ..Self::default() }
-    }
-
     /// The `etcd.rootPath` of the one Milvus that is meant, if it is set.
     pub fn milvus_root(&self) -> Option<&str> {
         self.milvus.as_ref()?.root.as_deref()

@@ -46,7 +46,8 @@ struct EmptyStore;
 #[tokio::test(start_paused = true)]
 async fn the_command_takes_a_bounded_number_of_round_trips_for_five_and_fifty_hours() {
     let state = tempfile::tempdir().unwrap();
-    let mut config = Config::of_archive(BucketConfig::new(BucketUrl::File(state.path().join("unused"))));
+    let mut config =
+        Config { archive: BucketConfig::new(BucketUrl::File(state.path().join("unused"))), ..Config::default() };
     config.state = Some(state.path().to_owned());
 
     for hours in [5, 50] {

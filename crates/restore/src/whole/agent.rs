@@ -236,7 +236,7 @@ agent: {drill-command: canary, notify: [{command: [canary]}, {webhook-from: !fil
         let setup = Setup { backup: backup.to_owned(), ..Setup::default() };
         let archived = setup.config().unwrap();
         let recover_from = |url: &str, is_replica| {
-            let used = Config::of_archive(BucketConfig::new(BucketUrl::parse(url).unwrap()));
+            let used = Config { archive: BucketConfig::new(BucketUrl::parse(url).unwrap()), ..Config::default() };
             let config = AgentRequest::new(&setup, &used, is_replica, None, PathBuf::new(), &|_| None).unwrap().config;
             (config.retention, config.append_only, config.replicas.len())
         };
