@@ -1,8 +1,8 @@
 //! The part of `eyrie-repository` whose readers compare the catalog with the pin, and hold their point.
 //!
 //! `restore`, `agent`, `console` and `cli` depend on this crate under the name `eyrie_repository`, and not on the one behind
-//! it. They reach only what is listed here, with the public methods of its types. None of these may read an archive's data
-//! without the pin and the hold.
+//! it. They reach only what is listed here, with the public methods of its types. List nothing that reads an archive's data
+//! without the pin and the hold. `docs/design/backup-crates.md` says when a lease is late or missing.
 //!
 //! A command reads a point like this:
 //!

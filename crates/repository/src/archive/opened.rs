@@ -255,7 +255,7 @@ impl Archive {
         once.call_once(|| self.warn_of_pin(warning));
     }
 
-    /// Warns also without a reporter, so that no caller can miss the warning.
+    /// Warns also without a reporter. Only a caller that passes a silent one must report the mismatch by itself.
     pub(super) fn warn_of_pin(&self, warning: String) {
         match &self.reporter {
             Some(reporter) => reporter.warn(warning),
