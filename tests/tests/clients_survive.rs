@@ -10,6 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use eyrie_api::pb::AuthenticateRequest;
+use eyrie_api::pb::auth_client::AuthClient;
 use eyrie_tests::binaries::{Program, source_dir};
 use eyrie_tests::caller::retry;
 use eyrie_tests::certificates::{Authority, Pair, Says};
@@ -51,6 +53,29 @@ fn heavy_the_rust_client() -> Verdict {
 #[test]
 fn upstreams_etcdctl_with_tls_and_users() -> Verdict {
     Ok(etcdctl_survives()?)
+}
+
+/// Go's client signs in before it opens a watch again, and drops the watch if that is rejected.
+#[test]
+fn a_sign_in_waits_for_a_leader_as_a_stream_does() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let mut three = Cluster::start(&Program::under_test()?, dir.path(), 3, &QUICK)?;
+    three.members[1].kill9()?;
+    three.members[2].kill9()?;
+
+    // until the member notices that it has no leader, a sign-in fails in another way
+    let runtime = tokio::runtime::Runtime::new()?;
+    let waited = retry(END_LIMIT, || {
+        let mut request = tonic::Request::new(AuthenticateRequest::default());
+        request.metadata_mut().insert("hasleader", "true".parse()?);
+        let mut client = AuthClient::new(runtime.block_on(three.members[0].channel())?);
+        let began = Instant::now();
+        let status = runtime.block_on(client.authenticate(request)).err().context("it has succeeded")?;
+        ensure!(status.message() == "etcdserver: no leader", "{status}");
+        Ok(began.elapsed())
+    })?;
+    ensure!(waited >= Duration::from_millis(3 * 500), "it was rejected after {waited:?}");
+    Ok(())
 }
 
 /// Ends members and starts them again, the leader every second time; each time the client must come to write again.

@@ -127,7 +127,9 @@ impl Services {
             return Status::from(refusal).into_http();
         }
         let wants_leader = wants_leader(request.headers());
-        if wants_leader && !wait_for_leader(&self.store, stream_ends.is_some()).await {
+        // Go's client signs in before it opens a stream, with the stream's headers.
+        let is_for_stream = stream_ends.is_some() || request.uri().path() == "/etcdserverpb.Auth/Authenticate";
+        if wants_leader && !wait_for_leader(&self.store, is_for_stream).await {
             return Status::from(ServeError::NoLeader).into_http();
         }
         // Authenticates all calls but those on the fast path, which does this itself.
