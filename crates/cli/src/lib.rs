@@ -32,6 +32,8 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::exit;
 
+use eyrie_repository::archive::readers::Leasing;
+
 /// The result of a command or of a step. An error has been printed, and only its exit code is left.
 type Exit<T = i32> = Result<T, i32>;
 
@@ -62,9 +64,11 @@ pub fn main() -> ! {
     let program = program.to_string_lossy().into_owned();
     let args: Vec<OsString> = args.collect();
     let called = Path::new(&program).file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
-    if args.first().is_none_or(|command| command != "backup") {
-        // only the first call counts, so no other command can turn its leases off
-        eyrie_repository::archive::readers::hold_only_executions(false);
+    match args.first().and_then(|command| command.to_str()) {
+        // it chooses for each of its commands
+        Some("backup") => {}
+        Some("agent" | "console" | "doctor" | "up") => Leasing::LateForViews.apply(),
+        _ => Leasing::Strict.apply(),
     }
 
     let (Ok(code) | Err(code)) = match called.as_str() {

@@ -84,7 +84,7 @@ pub mod archive {
 
     /// Leases that outlast an [`Archive`](crate::Archive).
     pub mod readers {
-        pub use eyrie_repository::archive::leases::{finish_releases, hold_only_executions};
+        pub use eyrie_repository::archive::leases::{Leasing, finish_releases};
         pub use eyrie_repository::archive::readers::{
             RENEW_EVERY, check_point, hold_for_recovery, release_for_recovery, renew_for_recovery,
         };

@@ -40,7 +40,7 @@ use std::path::PathBuf;
 use clap::{Parser, Subcommand};
 use eyrie_archive::Reading;
 use eyrie_repository::archive::differs_from_pin;
-use eyrie_repository::archive::readers::{finish_releases, hold_only_executions};
+use eyrie_repository::archive::readers::{Leasing, finish_releases};
 use eyrie_repository::archive::typed_time::parse_start;
 use eyrie_repository::{Error, ErrorKind, Result};
 use eyrie_text::ArchiveFlags;
@@ -210,7 +210,7 @@ pub(crate) fn run(args: Vec<OsString>) -> Exit {
         crate::memory::use_small_pages();
         crate::memory::release_early();
     }
-    hold_only_executions(arguments.command.writes_no_lease_to_read());
+    arguments.command.choose_leasing().apply();
     if arguments.command.copies_much() {
         eyrie_object_storage::bucket::outlast_throttling();
     }
@@ -292,15 +292,24 @@ impl Command {
     }
 
     /// A dry run writes nothing, and a worker has the lease of its recovery.
-    fn writes_no_lease_to_read(&self) -> bool {
+    fn choose_leasing(&self) -> Leasing {
         match self {
-            Self::Export(export) => export.dry_run,
-            Self::Heal(heal) => heal.dry_run,
-            Self::Recover(recover) => recover.dry_run,
-            Self::Restore(restore) => restore.dry_run,
-            Self::Undo(undo) => undo.dry_run,
-            Self::RecoverWorker(_) => true,
-            _ => false,
+            Self::Export(export) if export.dry_run => Leasing::OnlyForExecutions,
+            Self::Heal(heal) if heal.dry_run => Leasing::OnlyForExecutions,
+            Self::Recover(recover) if recover.dry_run => Leasing::OnlyForExecutions,
+            Self::Restore(restore) if restore.dry_run => Leasing::OnlyForExecutions,
+            Self::Undo(undo) if undo.dry_run => Leasing::OnlyForExecutions,
+            Self::RecoverWorker(_) => Leasing::OnlyForExecutions,
+            Self::Check(_)
+            | Self::Diff(_)
+            | Self::Heal(_)
+            | Self::History(_)
+            | Self::Init(_)
+            | Self::List(_)
+            | Self::Open(_)
+            | Self::Recover(_)
+            | Self::Show(_) => Leasing::LateForViews,
+            _ => Leasing::Strict,
         }
     }
 

@@ -3,10 +3,10 @@
 use eyrie_archive::record::Stored;
 use eyrie_archive::{Entry, Reading, names};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig};
-use eyrie_object_storage::progress::Reporter;
 use tokio::sync::OnceCell;
 
 use super::index::Lookup;
+use super::opened::Warnings;
 use super::pin::PinFile;
 use super::{Archive, download};
 use crate::Result;
@@ -50,8 +50,9 @@ impl OtherCopy {
     async fn open(of: &Archive, config: &BucketConfig) -> Result<Self> {
         let bucket = Bucket::open(config)?;
         let pin = of.pin.as_ref().map(|pin| pin.beside(&bucket));
+        let mut archive = Archive::new(bucket, &of.identities, pin);
         // the copy's own warnings would be taken for those of the archive
-        let mut archive = Archive::new(bucket, &of.identities, pin).reporting_to(Reporter::none());
+        archive.warnings = Warnings::Silent;
         archive.scratch.clone_from(&of.scratch);
         archive.lease_time = of.for_view().lease_time;
 

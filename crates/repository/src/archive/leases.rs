@@ -30,8 +30,18 @@ static RELEASES: Mutex<Vec<JoinHandle<()>>> = Mutex::new(Vec::new());
 /// Shared by the tasks that are writing a lease. Each keeps the leases of its archive from being dropped.
 static WRITES: RwLock<()> = RwLock::const_new(());
 
-/// Whether the program only shows a plan, or works under the lease of a recovery.
-static HOLDS_ONLY_EXECUTIONS: OnceLock<bool> = OnceLock::new();
+static LEASING: OnceLock<Leasing> = OnceLock::new();
+
+/// Which reads of a process may begin without a lease. The program chooses that for each command, which cannot change it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Leasing {
+    /// None: a [view](Archive::for_view) writes its lease first, too.
+    Strict,
+    /// Those of a [view](Archive::for_view), for some seconds.
+    LateForViews,
+    /// All before the execution of a plan: the process only shows a plan, or works under the lease of a recovery.
+    OnlyForExecutions,
+}
 
 /// The files that a point keeps, apart from objects. Empty if they are not known.
 pub(super) type KeptFiles = Arc<BTreeSet<StoredPath>>;
@@ -88,13 +98,15 @@ struct Written {
 }
 
 impl Archive {
-    /// The same archive for a short look at points, with leases of its own. It writes them only if it is still in use
-    /// after some seconds, so that a page or a poll costs no write.
+    /// The same archive for a short look at points, with leases of its own. Where the program [allows](Leasing) that, it
+    /// writes them only if it is still in use after some seconds, so that a page or a poll costs no write.
     #[must_use]
     pub fn for_view(&self) -> Self {
         let mut view = self.clone();
         view.leases = Arc::default();
-        view.lease_time = self.lease_time.max(LeaseTime::AfterDelay);
+        if self.leasing != Leasing::Strict {
+            view.lease_time = self.lease_time.max(LeaseTime::AfterDelay);
+        }
         view
     }
 
@@ -256,8 +268,8 @@ impl Drop for Written {
 impl LeaseTime {
     /// That of a configuration's archive in this process.
     pub(super) fn choose(config: &Config) -> Self {
-        match HOLDS_ONLY_EXECUTIONS.get() {
-            Some(true) => Self::AtExecution,
+        match Leasing::of_process() {
+            Leasing::OnlyForExecutions => Self::AtExecution,
             // each lease that cannot be deleted stays as an empty file
             _ if config.append_only => Self::AfterDelay,
             _ => Self::AtOnce,
@@ -265,10 +277,15 @@ impl LeaseTime {
     }
 }
 
-/// Says whether reading a point writes no lease in this process. Only the first call counts, and the program makes that before
-/// it runs a command.
-pub fn hold_only_executions(is_so: bool) {
-    let _ = HOLDS_ONLY_EXECUTIONS.set(is_so);
+impl Leasing {
+    /// Makes it that of this process. Only the first call counts, and the program makes that before it runs a command.
+    pub fn apply(self) {
+        let _ = LEASING.set(self);
+    }
+
+    pub(super) fn of_process() -> Self {
+        *LEASING.get_or_init(|| Self::LateForViews)
+    }
 }
 
 /// Waits until the leases of all dropped archives are removed. A process calls it before its runtime ends.

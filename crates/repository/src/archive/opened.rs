@@ -1,8 +1,9 @@
 //! An opened archive: its bucket, the keys that decrypt it, its pin, and the leases of its readers.
 
 use std::fmt;
+use std::io::Write;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, Once, PoisonError};
+use std::sync::{Arc, Mutex, Once};
 use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
@@ -13,9 +14,9 @@ use eyrie_object_storage::progress::Reporter;
 
 use super::catalog::{self, OpenOptions};
 use super::copies::OtherCopies;
-use super::leases::{LeaseTime, Leases};
+use super::leases::{LeaseTime, Leases, Leasing};
 use super::pin::PinFile;
-use super::readers::WAIT_LIMIT;
+use super::readers::{WAIT_LIMIT, lock};
 use super::rows::RowCache;
 use super::{download, key_rings};
 use crate::config::Config;
@@ -40,8 +41,7 @@ pub struct Archive {
     expected: Option<Link>,
     /// Whether a command that writes to it stops a running backup, instead of asking that to write.
     takes_over: bool,
-    /// Gets its warnings.
-    reporter: Option<Reporter>,
+    pub(super) warnings: Warnings,
     reviews: Arc<Reviews>,
     /// Where an intact copy of a damaged file may be.
     pub(super) copies: Arc<OtherCopies>,
@@ -51,6 +51,18 @@ pub struct Archive {
     pub(super) shared: Option<SharedReading>,
     pub(super) leases: Arc<Leases>,
     pub(super) lease_time: LeaseTime,
+    pub(super) leasing: Leasing,
+}
+
+/// Which warnings an archive prints to standard error. No command can keep it from printing those about the pin.
+#[derive(Clone)]
+pub(super) enum Warnings {
+    OfPin,
+    All,
+    /// Those about the pin; the reporter gets all.
+    Reported(Reporter),
+    /// None, for upkeep that reports a contradiction by itself.
+    Silent,
 }
 
 /// What came of comparing an archive's catalog with its pin.
@@ -102,26 +114,32 @@ impl Archive {
             pin,
             expected: None,
             takes_over: false,
-            reporter: None,
+            warnings: Warnings::OfPin,
             reviews: Arc::default(),
             copies: Arc::default(),
             avoids_damage: true,
             shared: None,
             leases: Arc::default(),
             lease_time: LeaseTime::AtExecution,
+            leasing: Leasing::of_process(),
         }
     }
 
     /// A silent clone with this record in the place of the pin. Its readings do not count as comparisons with the pin.
     pub(super) fn replace_pin(&self, expected: Option<Link>) -> Self {
-        let silent = self.clone().reporting_to(Reporter::none());
-        Self { pin: None, expected, shared: None, reviews: Arc::default(), ..silent }
+        Self { pin: None, expected, shared: None, reviews: Arc::default(), warnings: Warnings::Silent, ..self.clone() }
     }
 
-    /// Sends its warnings to this reporter.
+    /// Prints all its warnings, not only those about the pin.
+    #[must_use]
+    pub fn printing_warnings(self) -> Self {
+        Self { warnings: Warnings::All, ..self }
+    }
+
+    /// Sends its warnings to this reporter. Those about the pin are printed as well.
     #[must_use]
     pub fn reporting_to(self, reporter: Reporter) -> Self {
-        Self { reporter: Some(reporter), ..self }
+        Self { warnings: Warnings::Reported(reporter), ..self }
     }
 
     /// Lets readers use these archives for files that are damaged in this one.
@@ -155,8 +173,10 @@ impl Archive {
     }
 
     pub(super) fn warn(&self, warning: String) {
-        if let Some(reporter) = &self.reporter {
-            reporter.warn(warning);
+        match &self.warnings {
+            Warnings::All => print_warning(&warning),
+            Warnings::Reported(reporter) => reporter.warn(warning),
+            Warnings::OfPin | Warnings::Silent => {}
         }
     }
 
@@ -166,14 +186,14 @@ impl Archive {
         Self { takes_over, ..self }
     }
 
-    /// Uses another connection to the same bucket.
-    ///
-    /// # Panics
-    /// It is another bucket, for which the pin says nothing.
+    /// Uses another connection to the same bucket. One that leads elsewhere is ignored: the pin and the leases do not
+    /// apply there.
     pub fn reconnect(&mut self, bucket: Bucket) {
-        assert_eq!(bucket.to_string(), self.bucket.to_string(), "an archive keeps its address");
-        self.identities = key_rings::attach(&self.identities, &bucket);
-        self.bucket = bucket;
+        let locate = |bucket: &Bucket| (PinFile::name(bucket), bucket.is_earlier_state());
+        if locate(&bucket) == locate(&self.bucket) {
+            self.identities = key_rings::attach(&self.identities, &bucket);
+            self.bucket = bucket;
+        }
     }
 
     /// Reads the whole catalog, and compares it with the pin.
@@ -191,12 +211,11 @@ impl Archive {
     pub async fn read_recent_catalog(&self) -> Result<Reading> {
         let read = || async { Ok(self.review(catalog::read_recent(&self.bucket, self.pinned()).await?)) };
         let Some(shared) = &self.shared else { return read().await };
-        let last = || shared.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, reading)) = last().as_ref().filter(|(at, _)| at.elapsed() < READING_SHARED_FOR) {
+        if let Some((_, reading)) = lock(shared).as_ref().filter(|(at, _)| at.elapsed() < READING_SHARED_FOR) {
             return Ok(reading.clone());
         }
         let reading = read().await?;
-        *last() = Some((Instant::now(), reading.clone()));
+        *lock(shared) = Some((Instant::now(), reading.clone()));
         Ok(reading)
     }
 
@@ -221,8 +240,7 @@ impl Archive {
 
     /// Warns, once, of a catalog that contradicts the pin: a command that ignores the damage must not look successful.
     pub(super) fn review(&self, reading: Reading) -> Reading {
-        *self.reviews.is_replica.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some(reading.catalog.replica().is_some());
+        *lock(&self.reviews.is_replica) = Some(reading.catalog.replica().is_some());
 
         if let Some(damage) = reading.damage.iter().find(|damage| differs_from_pin(damage)) {
             self.warn_once(&self.reviews.mismatch_warning, format!("the archive's catalog is damaged: {damage}"));
@@ -255,17 +273,16 @@ impl Archive {
         once.call_once(|| self.warn_of_pin(warning));
     }
 
-    /// Warns also without a reporter. Only a caller that passes a silent one must report the mismatch by itself.
     pub(super) fn warn_of_pin(&self, warning: String) {
-        match &self.reporter {
-            Some(reporter) => reporter.warn(warning),
-            None => eprintln!("warning: {warning}"),
+        if matches!(self.warnings, Warnings::OfPin | Warnings::Reported(_)) {
+            print_warning(&warning);
         }
+        self.warn(warning);
     }
 
     /// Whether it is a replica, by any reading that it has.
     pub(super) async fn is_replica(&self) -> Result<bool> {
-        let known = *self.reviews.is_replica.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = *lock(&self.reviews.is_replica);
         match known {
             Some(is_replica) => Ok(is_replica),
             None => Ok(self.read_recent_catalog().await?.catalog.replica().is_some()),
@@ -285,6 +302,10 @@ impl Archive {
             None
         })
     }
+}
+
+fn print_warning(warning: &str) {
+    let _ = writeln!(std::io::stderr().lock(), "warning: {}", eyrie_text::safe_text(warning));
 }
 
 /// Whether the catalog lacks the pinned record, or has another in its place. The [`Archive`] has warned of that.

@@ -3,11 +3,11 @@
 use eyrie_archive::Link;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
-use eyrie_object_storage::progress::Reporter;
 
 use super::Archive;
 use super::catalog::OpenOptions;
 use super::leases::LeaseTime;
+use super::opened::Warnings;
 
 /// What only upkeep may do with an [`Archive`]. These methods are a trait's, because only a crate that can name a trait
 /// can call them, and `eyrie-guards` does not list it.
@@ -41,7 +41,9 @@ impl Unguarded for Archive {
     }
 
     fn of_writer(bucket: &Bucket, options: &OpenOptions) -> Self {
-        Self::new(bucket.clone(), &Identities::default(), options.pin.clone()).reporting_to(Reporter::none())
+        let mut archive = Self::new(bucket.clone(), &Identities::default(), options.pin.clone());
+        archive.warnings = Warnings::Silent;
+        archive
     }
 
     fn expecting(&self, record: Option<Link>) -> Self {

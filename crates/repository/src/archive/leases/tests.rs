@@ -112,6 +112,28 @@ async fn a_view_holds_its_point_once_it_lasts() {
 }
 
 #[tokio::test]
+async fn a_view_of_a_strict_command_holds_its_point_before_it_reads() {
+    let (_folder, bucket) = create_archive().await;
+    let mut archive = Archive::of(&bucket).holding_at_once();
+    archive.leasing = Leasing::Strict;
+
+    let _files = archive.for_view().hold(POINT).await;
+    assert!(bucket.has_any(&name_of(POINT, "")).await.unwrap());
+}
+
+#[test]
+fn an_archive_does_not_follow_a_connection_to_another_server() {
+    let connect = |endpoint: &str| {
+        let config = BucketConfig::new(BucketUrl::parse("s3://milvus/backup").unwrap());
+        Bucket::open(&BucketConfig { endpoint: Some(endpoint.to_owned()), ..config }).unwrap()
+    };
+    let mut archive = Archive::of(&connect("http://127.0.0.1:9000"));
+
+    archive.reconnect(connect("http://127.0.0.1:9001"));
+    assert_eq!(archive.bucket.server(), "http://127.0.0.1:9000");
+}
+
+#[tokio::test]
 async fn a_read_that_is_no_longer_polled_blocks_no_other() {
     let (_folder, bucket) = create_archive().await;
     let (files, name) = (Archive::of(&bucket).holding_at_once().hold_as_read().await, names::record(Seq(1)));
