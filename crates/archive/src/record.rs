@@ -6,6 +6,7 @@
 
 mod copied;
 mod history;
+mod hole_cause;
 mod inline;
 mod maintenance;
 mod milvus;
@@ -16,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::copied::{Commit, Copied, CopiedItem, Position};
 pub use self::history::{HistoryClosed, HistorySummary};
+pub use self::hole_cause::{EXISTS_CAUSE, HoleCause, INDEX_FILE_LOST};
 pub use self::inline::{Inline, StoredSetup, TailStored};
 pub use self::maintenance::{
     Checkpoint, ComparisonTurn, DamagedFile, DeletionDone, Depth, Drilled, Expired, ObjectsRemoved, Repacked,

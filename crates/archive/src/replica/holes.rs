@@ -7,12 +7,10 @@ use crate::{
     catalog::{Catalog, Hole, Timeline},
     ids::{Seq, TimelineId},
     names::OBJECTS,
-    record::{CopiedItem, HoleFound},
+    record::{CopiedItem, HoleFound, INDEX_FILE_LOST},
     spans::{Run, subtract},
 };
 
-/// How the cause of a hole begins that comes from damage to one archive, and says nothing about its copies.
-pub const INDEX_FILE_LOST: &str = "an object index file was lost";
 /// The cause of a hole that only the replica has.
 const NOT_COPIED: &str = "the origin of this replica expired or lost them before they were copied";
 

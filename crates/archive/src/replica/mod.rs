@@ -18,7 +18,6 @@ use std::collections::BTreeMap;
 
 pub use self::{
     copies::{CopyCollector, ObjectCopies, ObjectCopy},
-    holes::INDEX_FILE_LOST,
     lineage::{check_origin, check_pinned_record, check_stranded_copies},
     metadata::{MetadataPlan, plan_metadata},
     objects::{ObjectChanges, ObjectScope, needs_more, plan_objects},

@@ -1,9 +1,8 @@
 //! Keeps the catalog's ranges of missing objects equal to what the tracker knows, and explains new ones.
 
-use eyrie_archive::record::{HoleFound, HoleHealed};
+use eyrie_archive::record::{HoleCause, HoleFound, HoleHealed};
 use eyrie_archive::{Catalog, MissingData, RecordBody, Seq};
 use eyrie_repository::archive::catalog::Writer;
-use eyrie_repository::archive::hole_cause::HoleCause;
 use eyrie_repository::{Error, ErrorKind, Result};
 use eyrie_text::command;
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use eyrie_archive::record::HoleFound;
+use eyrie_archive::record::{HoleCause, HoleFound};
 use eyrie_archive::{Catalog, Entry};
 use eyrie_milvus::file_ends::{END_LEN, FileEnd, head_len};
 use eyrie_milvus::object::is_written_again;
@@ -15,7 +15,6 @@ use eyrie_object_storage::bucket::Bucket;
 use futures::TryStreamExt;
 
 use super::download;
-use super::hole_cause::HoleCause;
 use super::zeroed_logs::is_zeroed_log;
 use crate::{HeldFiles, Result};
 

@@ -8,7 +8,6 @@ pub mod cut_files;
 pub mod detour;
 pub mod download;
 pub(crate) mod held;
-pub mod hole_cause;
 pub mod index;
 pub mod installation;
 pub mod key_rings;

@@ -5,11 +5,10 @@
 use std::collections::BTreeMap;
 
 use eyrie_archive::limits::NAMED_MAX;
-use eyrie_archive::record::{HoleFound, MissingObject};
+use eyrie_archive::record::{HoleCause, HoleFound, MissingObject};
 use eyrie_archive::{Revision, Seq, SourcePath};
 use eyrie_milvus::object::is_written_again;
 use eyrie_repository::archive::cut_files::names_existing_files;
-use eyrie_repository::archive::hole_cause::HoleCause;
 
 use crate::limits::HOLE_RECORDS_MAX;
 

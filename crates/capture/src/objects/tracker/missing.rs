@@ -4,11 +4,10 @@
 use std::collections::BTreeMap;
 
 use eyrie_archive::Revision;
-use eyrie_archive::record::{Collection, MissingObject};
+use eyrie_archive::record::{Collection, EXISTS_CAUSE, MissingObject};
 use eyrie_milvus::object::is_written_again;
 use eyrie_milvus::rebuild::is_derived;
 use eyrie_milvus::{LossImpact, ObjectName, References};
-use eyrie_repository::archive::hole_cause::EXISTS_CAUSE;
 
 use super::holes::{Absence, Absences, Unnamed, UnnamedKind};
 use super::{Content, History};

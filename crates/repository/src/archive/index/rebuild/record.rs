@@ -2,8 +2,7 @@
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::catalog::Totals;
-use eyrie_archive::record::{DamagedFile, DeletionDone, Depth, HoleFound, IndexMerged, Verified};
-use eyrie_archive::replica::INDEX_FILE_LOST;
+use eyrie_archive::record::{DamagedFile, DeletionDone, Depth, HoleFound, INDEX_FILE_LOST, IndexMerged, Verified};
 use eyrie_archive::{Catalog, Line, RecordBody, ReferencedRange, Seq, SourcePath, StoredPath, TimelineId};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::PagedMap;

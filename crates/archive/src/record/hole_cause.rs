@@ -1,7 +1,7 @@
 //! Reads the sentence that a record of missing objects stores as its cause.
 
-use eyrie_archive::replica::INDEX_FILE_LOST;
-
+/// How the cause of a hole begins that comes from damage to one archive, and says nothing about its copies.
+pub const INDEX_FILE_LOST: &str = "an object index file was lost";
 /// How the cause of a missing object begins if the bucket has a file of that name. Archives store this text.
 pub const EXISTS_CAUSE: &str = "Milvus's bucket has ";
 
