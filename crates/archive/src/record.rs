@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::copied::{Commit, Copied, CopiedItem, Position};
 pub use self::history::{HistoryClosed, HistorySummary};
+pub(crate) use self::hole_cause::NOT_IN_REPLICA;
 pub use self::hole_cause::{EXISTS_CAUSE, HoleCause, INDEX_FILE_LOST};
 pub use self::inline::{Inline, StoredSetup, TailStored};
 pub use self::maintenance::{
@@ -456,7 +457,7 @@ pub struct HoleFound {
     pub from: Revision,
     /// Last such revision; absent while the newest revision still references a missing object.
     pub to: Option<Revision>,
-    /// Cause, as text.
+    /// Cause, as text. Decisions use [`HoleFound::kind`].
     pub cause: String,
     /// The missing objects, at most [`crate::limits::NAMED_MAX`].
     pub objects: Vec<SourcePath>,
@@ -473,12 +474,14 @@ impl HoleFound {
         self.from <= revision && self.to.is_none_or(|to| revision <= to)
     }
 
-    /// Whether it says only that an earlier release did not know the key `meta/idTimestamp` of Milvus 2.5 and 2.6. That
-    /// key names no object, and all others were archived as usual.
+    /// The meaning of its cause.
+    pub fn kind(&self) -> HoleCause {
+        HoleCause::parse(&self.cause)
+    }
+
+    /// Whether it only reports an unknown key that names no object. All objects were archived as usual.
     pub fn is_void(&self) -> bool {
-        let key = self.cause.strip_prefix("the metadata is not understood, so objects may be missing: unknown key `");
-        let key = key.and_then(|rest| rest.split_once('`'));
-        self.objects.is_empty() && key.is_some_and(|(key, _)| key.ends_with("/idTimestamp"))
+        self.objects.is_empty() && self.kind() == HoleCause::UnknownTimestampKey
     }
 }
 

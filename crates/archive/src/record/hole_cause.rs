@@ -4,6 +4,8 @@
 pub const INDEX_FILE_LOST: &str = "an object index file was lost";
 /// How the cause of a missing object begins if the bucket has a file of that name. Archives store this text.
 pub const EXISTS_CAUSE: &str = "Milvus's bucket has ";
+/// The cause of a hole that only the replica has.
+pub(crate) const NOT_IN_REPLICA: &str = "the origin of this replica expired or lost them before they were copied";
 
 /// How the stored sentences begin. Archives keep them for ever, so none may change.
 const SENTENCES: [(&str, HoleCause); 14] = [
@@ -14,7 +16,7 @@ const SENTENCES: [(&str, HoleCause); 14] = [
     ("an object cannot be archived: ", HoleCause::NotCopied),
     ("objects may be missing: ", HoleCause::NotCopied),
     ("the backup was interrupted before their objects were copied", HoleCause::NotCopied),
-    ("the origin of this replica expired or lost them", HoleCause::NotCopied),
+    (NOT_IN_REPLICA, HoleCause::NotInReplica),
     ("it was written again before it could be copied", HoleCause::NotCopied),
     ("the catalog was rebuilt, and cannot tell whether all were copied", HoleCause::NotCopied),
     // only earlier releases write these
@@ -33,6 +35,10 @@ pub enum HoleCause {
     NotAccepted,
     /// The objects have never reached the archive, or may not have.
     NotCopied,
+    /// The origin of this replica expired or lost the objects before they were copied.
+    NotInReplica,
+    /// An earlier release did not know the key `meta/idTimestamp` of Milvus 2.5 and 2.6.
+    UnknownTimestampKey,
     /// A file of the object index was lost under the first release, which wrote no packs.
     LostBeforePacks,
     /// Any other sentence, such as one of a later release.
@@ -42,6 +48,11 @@ pub enum HoleCause {
 impl HoleCause {
     /// The meaning of a stored sentence.
     pub fn parse(stored: &str) -> Self {
+        let key = stored.strip_prefix("the metadata is not understood, so objects may be missing: unknown key `");
+        if key.and_then(|rest| rest.split_once('`')).is_some_and(|(key, _)| key.ends_with("/idTimestamp")) {
+            return Self::UnknownTimestampKey;
+        }
+
         SENTENCES.iter().find(|(start, _)| stored.starts_with(start)).map_or(Self::Unknown, |(_, cause)| *cause)
     }
 
@@ -74,5 +85,13 @@ mod tests {
         ] {
             assert!(!may_hide(stored), "{stored}");
         }
+    }
+
+    #[test]
+    fn only_the_timestamp_key_is_told_from_other_unknown_keys() {
+        let start = "the metadata is not understood, so objects may be missing: unknown key";
+        let of_key = |key: &str| HoleCause::parse(&format!("{start} `{key}`"));
+        assert_eq!(of_key("by-dev/meta/idTimestamp"), HoleCause::UnknownTimestampKey);
+        assert_eq!(of_key("by-dev/meta/idTimestamp/1"), HoleCause::NotCopied);
     }
 }

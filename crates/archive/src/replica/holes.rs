@@ -7,12 +7,9 @@ use crate::{
     catalog::{Catalog, Hole, Timeline},
     ids::{Seq, TimelineId},
     names::OBJECTS,
-    record::{CopiedItem, HoleFound, INDEX_FILE_LOST},
+    record::{CopiedItem, HoleCause, HoleFound, NOT_IN_REPLICA},
     spans::{Run, subtract},
 };
-
-/// The cause of a hole that only the replica has.
-const NOT_COPIED: &str = "the origin of this replica expired or lost them before they were copied";
 
 /// The catalogs of a round, each without its damaged files.
 pub(super) struct Catalogs<'a> {
@@ -56,7 +53,7 @@ impl Catalogs<'_> {
                 // the replica's own damage: it ends where this round begins
                 let to = own.found.to.unwrap_or(newest_before.max(own.found.from));
                 wanted.push(Hole { found: HoleFound { to: Some(to), ..own.found.clone() }, at_ms: own.at_ms });
-            } else if !is_listed && own.found.to.is_some() && own.found.cause != NOT_COPIED && !wanted.contains(own) {
+            } else if !is_listed && own.found.to.is_some() && !is_only_of_replica(own) && !wanted.contains(own) {
                 wanted.push(own.clone());
             }
         }
@@ -65,7 +62,7 @@ impl Catalogs<'_> {
         let explained = listed.into_iter().chain(complete).chain(wanted.iter().map(range));
         let unexplained = subtract(runs, explained);
         wanted.extend(unexplained.into_iter().map(|Run { from, to }| {
-            let cause = NOT_COPIED.into();
+            let cause = NOT_IN_REPLICA.into();
             let found = HoleFound { from, to: Some(to), cause, objects: Vec::new(), count: 1, details: Vec::new() };
             Hole { found, at_ms: self.origin.head_at_ms }
         }));
@@ -102,7 +99,11 @@ fn outside_of(hole: &Hole, complete: &[Run]) -> Vec<Hole> {
 }
 
 fn is_of_index(hole: &Hole) -> bool {
-    hole.found.cause.starts_with(INDEX_FILE_LOST)
+    hole.found.kind() == HoleCause::IndexLost
+}
+
+fn is_only_of_replica(hole: &Hole) -> bool {
+    hole.found.kind() == HoleCause::NotInReplica
 }
 
 fn range(hole: &Hole) -> Run {

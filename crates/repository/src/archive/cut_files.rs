@@ -76,7 +76,7 @@ impl SuspectFiles {
 
 /// Whether the objects of a record were in Milvus's bucket, but were not accepted.
 pub fn names_existing_files(hole: &HoleFound) -> bool {
-    HoleCause::parse(&hole.cause) == HoleCause::NotAccepted
+    hole.kind() == HoleCause::NotAccepted
 }
 
 /// Reads both ends of a file of `len` bytes in Milvus's bucket.

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::names::{self, PackId};
 use eyrie_archive::packs::each_pack;
-use eyrie_archive::record::{HoleCause, Repacked, Stored};
+use eyrie_archive::record::{Repacked, Stored};
 use eyrie_archive::retention::plan_repack;
 use eyrie_archive::{Catalog, Entry, Index, Line, RecordBody, Sha256, SourcePath, StoredPath};
 use eyrie_basics::UnixMillis;
@@ -57,7 +57,7 @@ pub(super) async fn select(
     }
     // what a rebuilt index lacks may be among the objects of a pack that look unused
     let mut holes = catalog.timelines().flat_map(|line| line.holes.values());
-    if holes.any(|hole| HoleCause::parse(&hole.found.cause).may_hide_objects()) {
+    if holes.any(|hole| hole.found.kind().may_hide_objects()) {
         return Ok(PagedList::new());
     }
     let listed = catalog::list(bucket, names::PACKS).await?.into_iter();
