@@ -13,9 +13,14 @@ pub const UNKNOWN_CLUSTER: &str = "0000000000000000";
 /// The `program` of a first record that was written again. The second record has the hash of the original.
 const REPLACEMENT: &str = "a repair";
 /// Stands for the recipients of an encrypted archive.
-pub const UNKNOWN_RECIPIENT: &str = "an unknown recipient";
+const UNKNOWN_RECIPIENT: &str = "an unknown recipient";
 
 impl Catalog {
+    /// Whether the archive is encrypted, and the only record that named its recipients is lost.
+    pub fn has_unknown_recipients(&self) -> bool {
+        self.sealed_to == [UNKNOWN_RECIPIENT]
+    }
+
     /// A record to store in the place of a first one that is missing or damaged. It has the `configured`
     /// recipients if the lost record was the only one that named any.
     ///
@@ -24,7 +29,7 @@ impl Catalog {
     pub fn draft_replacement_of_first(&self, configured: Vec<String>) -> Result<Draft, Error> {
         let source = self.timelines().next().unwrap_or(self.current()).source.clone();
         let sealed_to = self.earlier_keys.first().map_or(&self.sealed_to, |period| &period.sealed_to).clone();
-        let is_unknown = self.sealed_to == [UNKNOWN_RECIPIENT] && self.earlier_keys.is_empty();
+        let is_unknown = self.has_unknown_recipients() && self.earlier_keys.is_empty();
         let sealed_to = if is_unknown && !configured.is_empty() { configured } else { sealed_to };
         let opened = Opened { source, sealed_to, program: Some(REPLACEMENT.into()) };
         Self::open_in_format(self.format, self.archive.clone(), self.writer.clone(), self.opened_at_ms, opened)

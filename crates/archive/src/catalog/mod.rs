@@ -30,7 +30,7 @@ pub use self::{
     annotations::{DatedSummary, Outage},
     check::Fault,
     file_names::{parse_full_name, parse_segment_name},
-    first_record::{UNKNOWN_CLUSTER, UNKNOWN_RECIPIENT},
+    first_record::UNKNOWN_CLUSTER,
     fold::copied::Replica,
     history::{Closing, HistoryFiles, is_history_file},
     rebuild::{FoundSegment, Remains},

@@ -188,6 +188,11 @@ fn limit_to_one_record(items: &mut [PlannedItem]) {
 }
 
 impl ExpirePlan {
+    /// Whether no policy was chosen. The response of a running backup has the policy only as text.
+    pub fn has_no_policy(&self) -> bool {
+        self.policy == Policy::keeping_all().to_string()
+    }
+
     /// Whether nothing is deleted.
     pub fn is_empty(&self) -> bool {
         !self.items.iter().any(|item| item.decision.goes())

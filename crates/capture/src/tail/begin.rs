@@ -412,7 +412,7 @@ pub(crate) fn check_encryption(backup: &BackupJob, catalog: &Catalog) -> Result<
         return Ok(());
     }
     let placeholder = ["PUBLIC-KEY".to_owned()];
-    let recipients = if recipients == [eyrie_archive::catalog::UNKNOWN_RECIPIENT] { &placeholder } else { recipients };
+    let recipients = if catalog.has_unknown_recipients() { &placeholder } else { recipients };
     let cause = "the archive is encrypted, but no recipients are set, so new data would be written without encryption";
     Err(Error::new(ErrorKind::Config, cause).advise(format!(
         "add `recipients: [{}]` to the configuration, or pass --recipient {}. To write without encryption from now on, \

@@ -1,6 +1,6 @@
 //! `expire`: deletes data according to the retention policy and shows the reasons. Extends the locks of what stays.
 
-use eyrie_archive::retention::{Decision, PlannedItem, Policy, RetainedItem};
+use eyrie_archive::retention::{Decision, PlannedItem, RetainedItem};
 use eyrie_capture::maintenance::expire::{self, ExpiryResult, Prepared};
 use eyrie_capture::maintenance::locks;
 use eyrie_object_storage::bucket::ObjectLock;
@@ -106,7 +106,7 @@ impl Expire {
     fn text(&self, prepared: &Prepared) -> String {
         let plan = &prepared.plan;
         let mut page = format!("Policy: {}\n", plan.policy);
-        if plan.policy == Policy::keeping_all().to_string() {
+        if plan.has_no_policy() {
             page += &format!("To free space, {}.\n", expire::CHOOSE_POLICY);
         }
         if plan.is_all_held {

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use eyrie_archive::Shard;
-use eyrie_archive::catalog::UNKNOWN_RECIPIENT;
 use eyrie_archive::limits::SHARDS_MAX;
 use eyrie_capture::maintenance::repair_from::{repair_from, repair_pack_contents};
 use eyrie_capture::maintenance::verify::{self, CheckDepth, Report, shards};
@@ -281,7 +280,7 @@ impl Job<'_> {
         }
 
         if let Err(error) = parsed
-            && self.archive.read_catalog().await?.catalog.sealed_to() == [UNKNOWN_RECIPIENT]
+            && self.archive.read_catalog().await?.catalog.has_unknown_recipients()
         {
             self.reporter.warn(format!(
                 "the repaired first record lists its recipients as unknown, because the configured recipients cannot \
