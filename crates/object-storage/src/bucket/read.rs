@@ -1,5 +1,7 @@
 //! Reads with a size limit that resume after interruptions and are never truncated.
 
+use std::ops::Range;
+
 use async_recursion::async_recursion as boxed;
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, TryStreamExt};
@@ -21,6 +23,20 @@ pub struct Reading {
     pub bytes: ByteStream,
 }
 
+impl Reading {
+    /// Reads all bytes into memory. It allocates `len` bytes at once, so the caller must have limited that.
+    ///
+    /// # Errors
+    /// The error of the stream.
+    pub async fn into_bytes(mut self) -> Result<Bytes> {
+        let mut all = BytesMut::with_capacity(self.len as usize);
+        while let Some(part) = self.bytes.try_next().await? {
+            all.extend_from_slice(&part);
+        }
+        Ok(all.freeze())
+    }
+}
+
 impl Bucket {
     /// Reads an object of at most `max` bytes into memory.
     ///
@@ -33,13 +49,16 @@ impl Bucket {
             let cause = format!("the object has {} bytes; at most {max} are expected", reading.len);
             return Err(self.error(StoreError::permanent(ErrorKind::Damaged, cause), Action::Read, key));
         }
-        // The length is safe to allocate because the check above limits it.
-        let room = BytesMut::with_capacity(reading.len as usize);
-        let whole = reading.bytes.try_fold(room, |mut whole, bytes| async move {
-            whole.extend_from_slice(&bytes);
-            Ok(whole)
-        });
-        Ok(whole.await?.freeze())
+        reading.into_bytes().await
+    }
+
+    /// Reads a range of an object into memory; fewer bytes if the object ends before it.
+    ///
+    /// # Errors
+    /// See [`Bucket::read_stream`].
+    #[boxed]
+    pub async fn read_part(&self, key: &str, range: Range<u64>) -> Result<Bytes> {
+        self.read_stream(key, range).await?.into_bytes().await
     }
 
     /// Opens an object, or a range of its bytes, for reading. Ranges are clamped to the object's length.

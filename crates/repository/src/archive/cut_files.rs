@@ -85,12 +85,8 @@ pub fn names_existing_files(hole: &HoleFound) -> bool {
 /// The bucket failed.
 pub async fn examine_in_bucket(bucket: &Bucket, path: &str, len: u64) -> storage::Result<FileEnd> {
     let head_len = head_len(path, len);
-    let read = |range: std::ops::Range<u64>| async move {
-        download::joined(bucket.read_stream(path, range).await?.bytes).await
-    };
-
-    let head = if len == 0 { Bytes::new() } else { read(0..head_len).await? };
-    let tail = if len == head_len { head.clone() } else { read(len - END_LEN as u64..len).await? };
+    let head = if len == 0 { Bytes::new() } else { bucket.read_part(path, 0..head_len).await? };
+    let tail = if len == head_len { head.clone() } else { bucket.read_part(path, len - END_LEN as u64..len).await? };
     Ok(FileEnd::examine(path, len, &head, &tail))
 }
 

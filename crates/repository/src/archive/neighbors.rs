@@ -104,8 +104,7 @@ impl StoredObject {
 impl SharedRead {
     /// Returns fewer bytes if the pack is too short.
     async fn fetch(&self, archive: &Bucket) -> Result<Bytes> {
-        let reading = archive.read_stream(names::pack(self.pack).as_str(), self.range.clone()).await?;
-        Ok(download::joined(reading.bytes).await?)
+        Ok(archive.read_part(names::pack(self.pack).as_str(), self.range.clone()).await?)
     }
 }
 

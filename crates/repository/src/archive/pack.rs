@@ -15,7 +15,6 @@ use eyrie_archive::{Entry, Line, Sha256};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::ids;
 
-use crate::archive::download;
 use crate::limits::{PACK_CONTENTS_LEN_MAX, PACK_LEN, PACK_OBJECTS_MAX};
 use crate::{Error, ErrorKind, Result};
 
@@ -114,10 +113,7 @@ impl PackWriter {
 #[boxed]
 pub(crate) async fn read_contents(bucket: &Bucket, id: PackId, len: u64) -> Result<Vec<Entry>> {
     let name = names::pack(id);
-    let read_end = async |count: usize| -> Result<Bytes> {
-        let reading = bucket.read_stream(name.as_str(), len.saturating_sub(count as u64)..len).await?;
-        Ok(download::joined(reading.bytes).await?)
-    };
+    let read_end = |count: usize| bucket.read_part(name.as_str(), len.saturating_sub(count as u64)..len);
     let trailer = read_end(TRAILER_LEN).await?;
     let contents_len = contents_len(&trailer).ok_or_else(|| Error::damaged(&name, "its end is missing"))?;
     decode_contents(id, &read_end(contents_len + TRAILER_LEN).await?)

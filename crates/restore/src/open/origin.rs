@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use bytes::Bytes;
 use eyrie_archive::names::Encoding;
 use eyrie_archive::{Entry, StoredPath};
-use eyrie_object_storage::bucket::{Bucket, ByteRange, Reading};
+use eyrie_object_storage::bucket::{Bucket, ByteRange};
 use eyrie_object_storage::crypto::{ChunkKey, ChunkLayout};
 use eyrie_repository::archive::blocks;
 use eyrie_repository::archive::download::{self, Check};
@@ -82,7 +82,7 @@ impl ArchivedObjects {
     }
 
     async fn read_copied_block(&self, bucket: &Bucket, key: &str, block: &Range<u64>) -> Result<Bytes> {
-        let bytes = read_all(bucket.read_stream(key, block.clone()).await?).await?;
+        let bytes = bucket.read_part(key, block.clone()).await?;
         blocks::verify(&self.served.get(key)?, block, std::slice::from_ref(&bytes), &format!("{bucket}/{key}"))?;
         Ok(bytes)
     }
@@ -181,16 +181,7 @@ fn verified(content: Content, name: String, entry: Entry) -> Content {
 
 /// Reads a range of the stored bytes of an object, whether they are a file or a part of a pack.
 async fn read_stored(archive: &HeldFiles, entry: &Entry, range: Range<u64>) -> Result<Bytes> {
-    read_all(archive.open_range(entry, range).await?).await
-}
-
-/// Allocates once: a buffer that grows could end up twice as large as its block.
-async fn read_all(reading: Reading) -> Result<Bytes> {
-    let (mut parts, mut bytes) = (reading.bytes, Vec::with_capacity(reading.len as usize));
-    while let Some(part) = parts.try_next().await? {
-        bytes.extend_from_slice(&part);
-    }
-    Ok(bytes.into())
+    Ok(archive.open_range(entry, range).await?.into_bytes().await?)
 }
 
 fn explained(error: Error) -> Error {

@@ -73,8 +73,7 @@ impl Run<'_> {
             let within = |position: u64| (position as usize).min(file.len());
             return Ok(file.slice(within(range.start)..within(range.end)));
         }
-        let parts: Vec<Bytes> = self.folder_of(key)?.read_stream(key, range).await?.bytes.try_collect().await?;
-        Ok(parts.concat().into())
+        Ok(self.folder_of(key)?.read_part(key, range).await?)
     }
 
     /// Provides the original insert logs, and any term vectors that they lack; returns their folder.

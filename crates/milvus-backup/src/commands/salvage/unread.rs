@@ -6,7 +6,6 @@ use std::ops::Range;
 use bytes::Bytes;
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
-use futures::TryStreamExt;
 
 use crate::Error;
 
@@ -51,6 +50,5 @@ pub(super) async fn read_range(bucket: &Bucket, key: &str, range: Range<u64>) ->
     if range.is_empty() {
         return Ok(Bytes::new());
     }
-    let read = async { bucket.read_stream(key, range).await?.bytes.try_collect::<Vec<Bytes>>().await };
-    Ok(read.await.map_err(|error| Unread::of_storage(key, error))?.concat().into())
+    bucket.read_part(key, range).await.map_err(|error| Unread::of_storage(key, error))
 }

@@ -111,8 +111,7 @@ pub async fn merge(archive: Bucket, timeline: TimelineId, files: Vec<RowFile>) -
 /// # Errors
 /// The file is missing or damaged, or the bucket failed.
 pub async fn read_counts(archive: &Bucket, file: &RowFile) -> Result<Vec<RowCount>> {
-    let reading = archive.read_stream(file.stored.path.as_str(), 0..file.head.len).await?;
-    verify_head(&download::joined(reading.bytes).await?, file)
+    verify_head(&archive.read_part(file.stored.path.as_str(), 0..file.head.len).await?, file)
 }
 
 fn verify_head(head: &[u8], file: &RowFile) -> Result<Vec<RowCount>> {

@@ -7,9 +7,7 @@ use std::path::Path;
 use eyrie_archive::Entry;
 use eyrie_archive::index::Proof;
 use eyrie_archive::receipts::ListedFile;
-use eyrie_object_storage::bucket::ByteRange;
 use eyrie_repository::Result;
-use eyrie_repository::archive::download;
 use eyrie_repository::milvus_bucket::proofs::{RestoredProofs, prove_current};
 use eyrie_text::command;
 use rustix::fs::{SeekFrom, seek};
@@ -86,9 +84,8 @@ impl<'a> ContentCheck<'a> {
             return true;
         }
 
-        let end = ByteRange::from(len.saturating_sub(ZEROED_END_LEN)..len);
-        let Ok(reading) = bucket.read_stream(name, end).await else { return true };
-        !download::joined(reading.bytes).await.is_ok_and(|bytes| bytes.iter().any(|byte| *byte != 0))
+        let end = bucket.read_part(name, len.saturating_sub(ZEROED_END_LEN)..len).await;
+        !end.is_ok_and(|bytes| bytes.iter().any(|byte| *byte != 0))
     }
 }
 
