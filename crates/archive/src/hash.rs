@@ -3,7 +3,6 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use sha2::Digest;
 
 use crate::ids::{Blake3, Sha256};
 use crate::limits::{BLAKE3_FORMAT, BLAKE3_LEN_MIN};
@@ -32,16 +31,6 @@ pub enum FileHash {
     Blake3(Blake3),
 }
 
-/// Computes a [`FileHash`] part by part.
-#[derive(Debug, Clone)]
-pub struct FileHasher(State);
-
-#[derive(Debug, Clone)]
-enum State {
-    Sha256(sha2::Sha256),
-    Blake3(Box<blake3::Hasher>),
-}
-
 impl HashKind {
     /// The function for a new object of `len` bytes, and for its stored bytes, in an archive of this format.
     pub fn for_object(format: u32, len: u64) -> Self {
@@ -55,17 +44,10 @@ impl HashKind {
 
     /// Computes the hash of `bytes`.
     pub fn of(self, bytes: &[u8]) -> FileHash {
-        let mut hasher = self.hasher();
-        hasher.update(bytes);
-        hasher.finish()
-    }
-
-    /// Begins a hash.
-    pub fn hasher(self) -> FileHasher {
-        FileHasher(match self {
-            Self::Sha256 => State::Sha256(sha2::Sha256::new()),
-            Self::Blake3 => State::Blake3(Box::default()),
-        })
+        match self {
+            Self::Sha256 => FileHash::Sha256(Sha256::of(bytes)),
+            Self::Blake3 => FileHash::Blake3(Blake3(blake3::hash(bytes).into())),
+        }
     }
 }
 
@@ -100,26 +82,6 @@ impl FileHash {
     /// Whether it is the hash of `content`.
     pub fn matches(self, content: &[u8]) -> bool {
         self.kind().of(content) == self
-    }
-}
-
-impl FileHasher {
-    /// Adds the next bytes.
-    pub fn update(&mut self, bytes: &[u8]) {
-        match &mut self.0 {
-            State::Sha256(hasher) => hasher.update(bytes),
-            State::Blake3(hasher) => {
-                hasher.update(bytes);
-            }
-        }
-    }
-
-    /// The hash of all bytes.
-    pub fn finish(self) -> FileHash {
-        match self.0 {
-            State::Sha256(hasher) => FileHash::new(HashKind::Sha256, hasher.finalize().into()),
-            State::Blake3(hasher) => FileHash::new(HashKind::Blake3, hasher.finalize().into()),
-        }
     }
 }
 

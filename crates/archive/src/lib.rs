@@ -43,7 +43,7 @@ pub use self::{
     catalog::{Catalog, Damage, Draft, Fault, Reading, Start, Timeline},
     encryption::KeysNeeded,
     error::{Error, ErrorKind},
-    hash::{FileHash, FileHasher, HashKind},
+    hash::{FileHash, HashKind},
     ids::{ArchiveId, LivedMillis, Revision, Seq, Sha256, SourcePath, StoredPath, TimelineId, UnixMillis, WriterId},
     index::{Entry, Index, Line, ReferencedRange},
     installations::{Archived, Installation, Installations},

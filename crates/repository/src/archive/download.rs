@@ -7,9 +7,9 @@ use async_recursion::async_recursion as boxed;
 use bytes::{Bytes, BytesMut};
 use eyrie_archive::names::{self, Encoding};
 use eyrie_archive::record::Stored;
-use eyrie_archive::{Entry, FileHash, FileHasher, SourcePath, StoredPath};
+use eyrie_archive::{Entry, FileHash, SourcePath, StoredPath};
 use eyrie_milvus::file_ends::{END_LEN, is_zeroed};
-use eyrie_object_storage::bucket::{Bucket, ByteRange, Reading};
+use eyrie_object_storage::bucket::{Bucket, ByteRange, Hash, Hasher, Reading};
 use eyrie_object_storage::crypto::{Identities, open};
 use futures::stream::{BoxStream, poll_fn};
 use futures::{Stream, StreamExt, TryStreamExt};
@@ -231,7 +231,7 @@ pub fn is_for_other_keys(error: &Error) -> bool {
 /// What an object's content is compared with, and what was computed so far.
 pub struct Check {
     expected: FileHash,
-    hash: FileHasher,
+    hash: Hasher,
     /// The path in Milvus's bucket of an object, which also must not be a log of zeros.
     source: Option<SourcePath>,
     /// The first bytes.
@@ -241,7 +241,7 @@ pub struct Check {
 impl Check {
     /// Expects this hash.
     pub fn of(expected: FileHash) -> Self {
-        Self { expected, hash: expected.kind().hasher(), source: None, head: Vec::new() }
+        Self { expected, hash: Hash::from(expected.kind()).hasher(), source: None, head: Vec::new() }
     }
 
     /// Expects the content of this object.
@@ -255,7 +255,7 @@ impl Check {
     }
 
     fn finish(self, name: &str) -> Result<()> {
-        if self.hash.finish() != self.expected {
+        if self.hash.finish().hash != self.expected.bytes() {
             return Err(Error::damaged(name, "checksum mismatch"));
         }
         if !self.head.is_empty() && self.source.is_some_and(|source| is_zeroed(source.as_str(), &self.head)) {

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::{Catalog, Entry, FileHash, HashKind, Index, PointInTime, TimelineId, Verdict};
+use eyrie_object_storage::bucket::Hash;
 use eyrie_object_storage::ids;
 use futures::TryStreamExt;
 
@@ -81,13 +82,13 @@ impl PointObjects {
         let mut content = files.stream_object(entry).await?;
 
         let mut file = std::fs::File::options().write(true).create_new(true).mode(0o600).open(path).map_err(failed)?;
-        let mut sha256 = HashKind::Sha256.hasher();
+        let mut sha256 = Hash::Sha256.hasher();
         while let Some(part) = content.try_next().await? {
             sha256.update(&part);
             file.write_all(&part).map_err(failed)?;
         }
         file.sync_all().map_err(failed)?;
-        Ok(sha256.finish())
+        Ok(FileHash::new(HashKind::Sha256, sha256.finish().hash))
     }
 
     /// The objects, sorted by their names at the source.

@@ -4,8 +4,9 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use eyrie_archive::{Entry, FileHash, FileHasher, HashKind};
+use eyrie_archive::{Entry, FileHash, HashKind};
 use eyrie_milvus::file_ends::is_zeroed;
+use eyrie_object_storage::bucket::{Hash, Hasher};
 
 /// A process hashes as many zeros as its largest log has. Milvus's logs are far smaller than this.
 const LEN_MAX: u64 = 1 << 30;
@@ -25,22 +26,22 @@ pub fn is_zeroed_log(entry: &Entry) -> bool {
 
 /// Continues from the nearest kept state, since an index has millions of entries.
 fn hash_zeros(kind: HashKind, len: u64) -> FileHash {
-    static SHA256_STATES: Mutex<Vec<(u64, FileHasher)>> = Mutex::new(Vec::new());
-    static BLAKE3_STATES: Mutex<Vec<(u64, FileHasher)>> = Mutex::new(Vec::new());
+    static SHA256_STATES: Mutex<Vec<(u64, Hasher)>> = Mutex::new(Vec::new());
+    static BLAKE3_STATES: Mutex<Vec<(u64, Hasher)>> = Mutex::new(Vec::new());
     let (states, step_min, step_divisor) = match kind {
         HashKind::Sha256 => (&SHA256_STATES, STEP_MIN, STEP_DIVISOR),
         HashKind::Blake3 => (&BLAKE3_STATES, BLAKE3_STEP_MIN, BLAKE3_STEP_DIVISOR),
     };
     let mut states = states.lock().unwrap_or_else(PoisonError::into_inner);
     let passed = states.partition_point(|(at, _)| *at <= len);
-    let (mut at, mut hash) = states[..passed].last().cloned().unwrap_or_else(|| (0, kind.hasher()));
+    let (mut at, mut hash) = states[..passed].last().cloned().unwrap_or_else(|| (0, Hash::from(kind).hasher()));
 
     loop {
         let step = (at / step_divisor).max(1).next_multiple_of(step_min);
         hash.update(&vec![0; step.min(len - at) as usize]);
         at += step;
         if at > len {
-            return hash.finish();
+            return FileHash::new(kind, hash.finish().hash);
         }
         states.push((at, hash.clone()));
     }

@@ -3,9 +3,9 @@
 use eyrie_archive::packs::{each_pack, pack_of};
 use eyrie_archive::record::Stored;
 use eyrie_archive::verify::{Check, Listing, VerifyPlan};
-use eyrie_archive::{Catalog, FileHash, FileHasher, Index, names};
+use eyrie_archive::{Catalog, FileHash, Index, names};
 use eyrie_object_storage as storage;
-use eyrie_object_storage::bucket::{Bucket, ByteRange, Purpose};
+use eyrie_object_storage::bucket::{Bucket, ByteRange, Hash, Purpose};
 use eyrie_repository::archive::download;
 use eyrie_repository::archive::index::{is_damage, read_lines};
 use eyrie_repository::progress::{Event, Reporter};
@@ -132,11 +132,12 @@ pub(super) async fn read(bucket: &Bucket, stored: &Stored) -> CheckResult {
         Err(error) => return failed(error),
     };
 
-    let hash = reading.bytes.try_fold(stored.hash.kind().hasher(), async |mut hash, piece| {
+    let kind = stored.hash.kind();
+    let hash = reading.bytes.try_fold(Hash::from(kind).hasher(), async |mut hash, piece| {
         hash.update(&piece);
         Ok(hash)
     });
-    match hash.await.map(FileHasher::finish) {
+    match hash.await.map(|hasher| FileHash::new(kind, hasher.finish().hash)) {
         Err(error) => failed(error.into()),
         Ok(found) if found == stored.hash => CheckResult::Well,
         Ok(found) => CheckResult::OtherHash(found),

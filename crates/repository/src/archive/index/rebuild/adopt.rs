@@ -18,13 +18,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use eyrie_archive::names::{self, Encoding};
 use eyrie_archive::record::Stored;
 use eyrie_archive::{
-    Catalog, Entry, FileHash, FileHasher, HashKind, Index, Line, LivedMillis, ReferencedRange, Seq, Sha256, SourcePath,
-    StoredPath,
+    Catalog, Entry, FileHash, HashKind, Index, Line, LivedMillis, ReferencedRange, Seq, Sha256, SourcePath, StoredPath,
 };
 use eyrie_basics::UnixMillis;
 use eyrie_milvus::object::is_written_again;
 use eyrie_object_storage as storage;
-use eyrie_object_storage::bucket::{Bucket, ByteRange};
+use eyrie_object_storage::bucket::{Bucket, ByteRange, Hash, Hasher};
 use eyrie_object_storage::crypto::{Identities, open};
 use eyrie_paged::{PagedList, PagedMap, PagedSet};
 use eyrie_text::{Advice, advice, command};
@@ -366,13 +365,13 @@ async fn read_entry(
 /// A large content needs both hashes. The stored bytes need one, but only the end of a compressed file shows the length
 /// of its content, and so which.
 struct BothHashers {
-    sha256: FileHasher,
-    blake3: FileHasher,
+    sha256: Hasher,
+    blake3: Hasher,
 }
 
 impl BothHashers {
     fn new() -> Self {
-        Self { sha256: HashKind::Sha256.hasher(), blake3: HashKind::Blake3.hasher() }
+        Self { sha256: Hash::Sha256.hasher(), blake3: Hash::Blake3.hasher() }
     }
 
     fn update(&mut self, bytes: &[u8]) {
@@ -381,10 +380,11 @@ impl BothHashers {
     }
 
     fn finish(&self, kind: HashKind) -> FileHash {
-        match kind {
-            HashKind::Sha256 => self.sha256.clone().finish(),
-            HashKind::Blake3 => self.blake3.clone().finish(),
-        }
+        let hasher = match kind {
+            HashKind::Sha256 => &self.sha256,
+            HashKind::Blake3 => &self.blake3,
+        };
+        FileHash::new(kind, hasher.clone().finish().hash)
     }
 }
 
