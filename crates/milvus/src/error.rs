@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::fmt;
+use std::sync::Arc;
 
 /// What could not be processed. Callers know where it came from, and add the advice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,7 +28,7 @@ pub enum ErrorKind {
 }
 
 /// A failed operation.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, thiserror::Error)]
 pub struct Error {
     /// Kind of error.
     pub kind: ErrorKind,
@@ -35,11 +36,16 @@ pub struct Error {
     pub file: Option<&'static str>,
     /// What is wrong.
     pub cause: Cow<'static, str>,
+    source: Option<Arc<dyn std::error::Error + Send + Sync>>,
 }
 
 impl Error {
     pub(crate) fn new(kind: ErrorKind, cause: impl Into<Cow<'static, str>>) -> Self {
-        Self { kind, file: None, cause: cause.into() }
+        Self { kind, file: None, cause: cause.into(), source: None }
+    }
+
+    pub(crate) const fn constant(kind: ErrorKind, cause: &'static str) -> Self {
+        Self { kind, file: None, cause: Cow::Borrowed(cause), source: None }
     }
 
     pub(crate) fn in_file(file: &'static str, cause: String) -> Self {
@@ -50,9 +56,19 @@ impl Error {
         Self::new(ErrorKind::Document, cause.to_string())
     }
 
+    /// A document is not valid, in the words of `source`.
+    pub(crate) fn of_document(source: impl std::error::Error + Send + Sync + 'static) -> Self {
+        Self::document(&source).caused_by(source)
+    }
+
     /// A binlog is not valid. Does not allocate.
     pub const fn binlog(cause: &'static str) -> Self {
-        Self { kind: ErrorKind::Binlog, file: None, cause: Cow::Borrowed(cause) }
+        Self::constant(ErrorKind::Binlog, cause)
+    }
+
+    /// Keeps the error that has led to this one. The message stays the same.
+    pub(crate) fn caused_by(self, source: impl std::error::Error + Send + Sync + 'static) -> Self {
+        Self { source: Some(Arc::new(source)), ..self }
     }
 }
 
@@ -68,4 +84,11 @@ impl fmt::Display for Error {
     }
 }
 
-impl std::error::Error for Error {}
+/// Sources cannot be compared, and are ignored.
+impl PartialEq for Error {
+    fn eq(&self, other: &Self) -> bool {
+        (self.kind, self.file, &self.cause) == (other.kind, other.file, &other.cause)
+    }
+}
+
+impl Eq for Error {}

@@ -282,7 +282,8 @@ impl ColumnType {
 /// Runs code of the crate, and returns `error` if that fails or panics.
 pub(super) fn call_library<T>(error: Error, work: impl FnOnce() -> ParquetResult<T>) -> Result<T, Error> {
     let result = eyrie_basics::catch_panic("a Parquet file is damaged, and this process cannot continue", work);
-    result.ok().and_then(Result::ok).ok_or(error)
+    let Ok(outcome) = result else { return Err(error) };
+    outcome.map_err(|source| error.caused_by(source))
 }
 
 /// The bytes of a chunk in its file. Some writers give the offset 0 for a dictionary that does not exist.

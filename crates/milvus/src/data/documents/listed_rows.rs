@@ -74,8 +74,8 @@ struct LobFile {
 /// # Errors
 /// Why its rows cannot be read.
 pub(crate) fn list_rows(path: &str, bytes: &[u8]) -> Result<ListedRows, Error> {
-    let manifest: Manifest =
-        read_record(bytes).map_err(|why| Error::document(format!("its manifest is not valid: {why}")))?;
+    let manifest: Manifest = read_record(bytes)
+        .map_err(|why| Error::document(format!("its manifest is not valid: {why}")).caused_by(why))?;
     let list = |listed: Listed, file: &str, entries: i64| match foreign_folder(file) {
         Some(folder) => Err(Error::document(format!("it has a file in {folder}"))),
         None => Ok(ListedFile { path: locate(path, listed, file, &ObjectRoot::bucket(""))?.into(), entries }),

@@ -102,13 +102,13 @@ pub(super) fn read_record<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error>
     // Prevents large allocations for corrupt lengths. This is a global setting; only the first call has an effect.
     max_allocation_bytes(MANIFEST_TEXT_BYTES_MAX);
     let record = if bytes.starts_with(CONTAINER) { in_container(bytes)? } else { bare(bytes)? };
-    from_value::<T>(&record).map_err(Error::document)
+    from_value::<T>(&record).map_err(Error::of_document)
 }
 
 fn in_container(bytes: &[u8]) -> Result<Value, Error> {
-    let mut records = Reader::new(bytes).map_err(Error::document)?;
+    let mut records = Reader::new(bytes).map_err(Error::of_document)?;
     let manifest =
-        records.next().ok_or_else(|| Error::document("the file contains no record"))?.map_err(Error::document)?;
+        records.next().ok_or_else(|| Error::document("the file contains no record"))?.map_err(Error::of_document)?;
     match records.next() {
         None => Ok(manifest),
         Some(_) => Err(Error::document("the file contains more than one record")),
@@ -117,23 +117,23 @@ fn in_container(bytes: &[u8]) -> Result<Value, Error> {
 
 fn bare(mut bytes: &[u8]) -> Result<Value, Error> {
     let number = Schema::Int;
-    let reader = GenericDatumReader::builder(&number).build().map_err(Error::document)?;
+    let reader = GenericDatumReader::builder(&number).build().map_err(Error::of_document)?;
     let magic: i32 = reader.read_deser(&mut bytes).map_err(|_| Error::document("the file is not an Avro file"))?;
     if magic != BARE_MAGIC {
         return Err(Error::document("the file is not an Avro file"));
     }
-    let version: i32 = reader.read_deser(&mut bytes).map_err(Error::document)?;
+    let version: i32 = reader.read_deser(&mut bytes).map_err(Error::of_document)?;
     if !BARE_VERSIONS.contains(&version) {
         return Err(Error::document(format!("format {version} is not supported")));
     }
-    let schema = Schema::parse(bare_schema(version)).map_err(Error::document)?;
+    let schema = Schema::parse(bare_schema(version)).map_err(Error::of_document)?;
     read_datum(&schema, bytes)
 }
 
 /// Decodes a bare record, which must take all bytes.
 pub(super) fn read_datum(schema: &Schema, mut bytes: &[u8]) -> Result<Value, Error> {
-    let reader = GenericDatumReader::builder(schema).build().map_err(Error::document)?;
-    let record = reader.read_value(&mut bytes).map_err(Error::document)?;
+    let reader = GenericDatumReader::builder(schema).build().map_err(Error::of_document)?;
+    let record = reader.read_value(&mut bytes).map_err(Error::of_document)?;
     if !bytes.is_empty() {
         return Err(Error::document(format!("there are {} extra bytes after the record", bytes.len())));
     }

@@ -40,7 +40,7 @@ pub(crate) struct Holds {
 
 impl From<Unnamed> for Error {
     fn from(unnamed: Unnamed) -> Self {
-        Self::document(unnamed)
+        Self::of_document(unnamed)
     }
 }
 

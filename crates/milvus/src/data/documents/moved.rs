@@ -37,7 +37,7 @@ impl SnapshotPart {
             #[serde(default)]
             format_version: i32,
         }
-        let Description { format_version: format } = serde_json::from_slice(description).map_err(Error::document)?;
+        let Description { format_version: format } = serde_json::from_slice(description).map_err(Error::of_document)?;
         Ok(SnapshotPart::Segment { format })
     }
 
@@ -99,13 +99,13 @@ pub(crate) fn moved_manifest(text: &str, from: &ObjectRoot, to: &ObjectRoot) -> 
 
 /// Edits the strings of a JSON document.
 fn edit_texts(json: &[u8], edit: &impl Fn(&str) -> Option<String>) -> Result<Vec<u8>, Error> {
-    serde_json::from_slice::<serde::de::IgnoredAny>(json).map_err(Error::document)?;
+    serde_json::from_slice::<serde::de::IgnoredAny>(json).map_err(Error::of_document)?;
     let mut out = Vec::with_capacity(json.len());
     let mut rest = json;
     while let Some(start) = rest.iter().position(|byte| *byte == b'"') {
         out.extend_from_slice(&rest[..start]);
         let mut texts = serde_json::Deserializer::from_slice(&rest[start..]).into_iter::<String>();
-        let text = texts.next().ok_or_else(|| Error::document("a string is truncated"))?.map_err(Error::document)?;
+        let text = texts.next().ok_or_else(|| Error::document("a string is truncated"))?.map_err(Error::of_document)?;
         let end = start + texts.byte_offset();
         match edit(&text) {
             Some(new) => out.extend(serde_json::Value::from(new).to_string().into_bytes()),

@@ -77,9 +77,9 @@ impl SegmentFile {
         if !FORMATS.contains(&format) {
             return Err(Error::document(format!("snapshot format {format} is not supported")));
         }
-        let schema = Schema::parse(schema(format)).map_err(Error::document)?;
+        let schema = Schema::parse(schema(format)).map_err(Error::of_document)?;
         let record = read_datum(&schema, bytes)?;
-        let segment = from_value::<Segment>(&record).map_err(Error::document)?;
+        let segment = from_value::<Segment>(&record).map_err(Error::of_document)?;
         Ok(SegmentFile { schema, record, segment })
     }
 
@@ -114,8 +114,8 @@ impl SegmentFile {
     /// The reason why the segment cannot be encoded.
     pub(crate) fn moved(mut self, place: &impl Fn(&str) -> Option<String>) -> Result<Vec<u8>, Error> {
         change(&mut self.record, false, place);
-        let writer = GenericDatumWriter::builder(&self.schema).build().map_err(Error::document)?;
-        writer.write_value_to_vec(self.record).map_err(Error::document)
+        let writer = GenericDatumWriter::builder(&self.schema).build().map_err(Error::of_document)?;
+        writer.write_value_to_vec(self.record).map_err(Error::of_document)
     }
 }
 

@@ -54,7 +54,7 @@ struct OfSegment {
 /// Parses the files listed by a snapshot, and the segments and indexes it retains. These have their own keys as long as
 /// the snapshot exists.
 pub(super) fn read(bytes: &[u8], at: &ObjectRoot) -> Result<Contents, Error> {
-    let snapshot: Snapshot = serde_json::from_slice(bytes).map_err(Error::document)?;
+    let snapshot: Snapshot = serde_json::from_slice(bytes).map_err(Error::of_document)?;
     let mut contents = Contents::default();
     contents.holds.segments =
         snapshot.segment_ids.iter().map(|id| id.number().map(SegmentId)).collect::<Result<_, _>>()?;

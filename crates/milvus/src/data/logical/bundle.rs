@@ -73,7 +73,7 @@ impl Bundle {
     /// # Errors
     /// The reason why the file is invalid.
     pub fn read(key: &str, bytes: &[u8]) -> Result<Bundle, Error> {
-        let description: Description = serde_json::from_slice(bytes).map_err(Error::document)?;
+        let description: Description = serde_json::from_slice(bytes).map_err(Error::of_document)?;
         let (root, place) =
             split(key).ok_or_else(|| Error::document(format!("`{key}` is not a path of export metadata")))?;
         let location = &description.snapshot_info.s3_location;

@@ -82,14 +82,14 @@ impl Manifest {
         struct Version {
             version: u32,
         }
-        let version: Version = serde_json::from_slice(bytes).map_err(Error::document)?;
+        let version: Version = serde_json::from_slice(bytes).map_err(Error::of_document)?;
         if !matches!(version.version, MANIFEST_VERSION | SEALED_VERSION) {
             return Err(Error::document(format!(
                 "version {} is from a newer version of this program; this one supports up to {SEALED_VERSION}",
                 version.version
             )));
         }
-        serde_json::from_slice(bytes).map_err(Error::document)
+        serde_json::from_slice(bytes).map_err(Error::of_document)
     }
 
     /// Whether the backup is encrypted.

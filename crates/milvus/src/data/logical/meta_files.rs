@@ -134,7 +134,7 @@ pub fn assemble(backup: &[u8], collection: &[u8], partition: &[u8], segment: &[u
 }
 
 fn read<T: DeserializeOwned>(file: &'static str, bytes: &[u8]) -> Result<T, Error> {
-    let wrong = |error: serde_json::Error| Error::in_file(file, error.to_string());
+    let wrong = |error: serde_json::Error| Error::in_file(file, error.to_string()).caused_by(error);
     let mut value: Value = serde_json::from_slice(bytes).map_err(wrong)?;
     // Go writes null for unset values.
     without_nulls(&mut value);

@@ -79,6 +79,7 @@ impl Filter {
     pub fn parse_json(text: &str) -> Result<Filter, Error> {
         let wanted: BTreeMap<String, Vec<String>> = serde_json::from_str(text).map_err(|error| {
             Error::new(ErrorKind::Name, format!("`{text}`: {error}; use the form {{\"database\": [\"collection\"]}}"))
+                .caused_by(error)
         })?;
         let mut filter = Filter::default();
         for (database, names) in wanted {

@@ -11,8 +11,6 @@ mod arrays;
 mod file;
 mod tables;
 
-use std::borrow::Cow;
-
 pub use self::file::{LongTextFile, TextChunk};
 use crate::data::binlog::{Column, Values};
 use crate::{Error, ErrorKind};
@@ -20,11 +18,7 @@ use crate::{Error, ErrorKind};
 /// Milvus's number of the data type TEXT.
 pub const TEXT: i32 = 25;
 
-const DAMAGED: Error = Error {
-    kind: ErrorKind::Unconvertible,
-    file: None,
-    cause: Cow::Borrowed("it is not a valid Vortex file of texts"),
-};
+const DAMAGED: Error = Error::constant(ErrorKind::Unconvertible, "it is not a valid Vortex file of texts");
 const NO_TEXT: Error = Error::binlog("a value of a TEXT field is neither a text nor a reference to one");
 
 /// Where a long text is.
