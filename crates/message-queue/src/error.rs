@@ -2,20 +2,20 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 /// Result of this crate's operations.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// A failed operation. Formats as its cause; the advice is [`ErrorKind::next_step`].
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 #[error("{cause}")]
 pub struct Error {
     /// Kind of error.
     pub kind: ErrorKind,
     /// What failed, and why.
     pub cause: String,
-    /// The error of a bucket, which may have the original text of its server.
-    source: Option<Box<eyrie_object_storage::Error>>,
+    source: Option<Arc<dyn std::error::Error + Send + Sync>>,
 }
 
 /// Kinds of errors, by the action that the user must take.
@@ -56,6 +56,22 @@ impl Error {
         Self { kind, cause: cause.into(), source: None }
     }
 
+    /// An error in the words of `source`.
+    pub(crate) fn of(kind: ErrorKind, source: impl std::error::Error + Send + Sync + 'static) -> Self {
+        Self::new(kind, source.to_string()).caused_by(source)
+    }
+
+    /// Keeps the error that has led to this one. `-v` prints it, so it must not quote a secret.
+    pub(crate) fn caused_by(self, source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
+        Self { source: Some(source.into().into()), ..self }
+    }
+
+    /// As `caused_by`, and appends a colon and the source to the message.
+    pub(crate) fn because(self, source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
+        let source = source.into();
+        Self::new(self.kind, format!("{}: {source}", self.cause)).caused_by(source)
+    }
+
     /// An ID that is not one of the `expected` queue.
     pub(crate) fn foreign_id(id: &[u8], expected: &str) -> Self {
         Self::config(format!(
@@ -84,13 +100,13 @@ impl Error {
     }
 
     /// A failed `action`, such as "read", on a file.
-    pub(crate) fn io(action: &str, path: &Path, error: &io::Error) -> Self {
+    pub(crate) fn io(action: &str, path: &Path, error: io::Error) -> Self {
         let kind = match error.kind() {
             io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => ErrorKind::Denied,
             io::ErrorKind::UnexpectedEof => ErrorKind::Damaged,
             _ => ErrorKind::Unavailable,
         };
-        Self::new(kind, format!("cannot {action} {}: {error}", path.display()))
+        Self::new(kind, format!("cannot {action} {}", path.display())).because(error)
     }
 
     /// Names the file or object in which a decoder found this error.
@@ -98,6 +114,15 @@ impl Error {
         Self { cause: format!("{name}: {}", self.cause), ..self }
     }
 }
+
+/// Sources cannot be compared, and are ignored.
+impl PartialEq for Error {
+    fn eq(&self, other: &Self) -> bool {
+        (self.kind, &self.cause) == (other.kind, &other.cause)
+    }
+}
+
+impl Eq for Error {}
 
 impl From<eyrie_object_storage::Error> for Error {
     fn from(error: eyrie_object_storage::Error) -> Self {
@@ -111,6 +136,6 @@ impl From<eyrie_object_storage::Error> for Error {
         };
         // Its second line is advice, which the caller takes from the kind.
         let cause = error.to_string().lines().next().unwrap_or_default().to_owned();
-        Self { kind, cause, source: Some(Box::new(error)) }
+        Self::new(kind, cause).caused_by(error)
     }
 }

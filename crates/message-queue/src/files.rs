@@ -15,7 +15,7 @@ const FOLDER_MODE_MASK: u32 = 0o2777;
 pub(crate) const FILE_MODE_MASK: u32 = 0o666;
 
 pub(crate) fn exists(path: &Path) -> Result<bool> {
-    path.try_exists().map_err(|error| Error::io("read", path, &error))
+    path.try_exists().map_err(|error| Error::io("read", path, error))
 }
 
 /// Creates a folder and its parents. Milvus often runs as another user, so they get the owner of the folder above.
@@ -27,7 +27,7 @@ pub(crate) fn create_folder(folder: &Path) -> Result<()> {
 
     create_folder(parent)?;
     let opened = fs::create_dir(folder).and_then(|()| File::open(folder));
-    inherit_access(&opened.map_err(|error| Error::io("create", folder, &error))?, parent, FOLDER_MODE_MASK);
+    inherit_access(&opened.map_err(|error| Error::io("create", folder, error))?, parent, FOLDER_MODE_MASK);
     sync(parent)
 }
 
@@ -35,17 +35,17 @@ pub(crate) fn create_folder(folder: &Path) -> Result<()> {
 pub(crate) fn create_file(folder: &Path, name: &str) -> Result<File> {
     let path = folder.join(name);
     let _ = fs::remove_file(&path);
-    let file = File::create_new(&path).map_err(|error| Error::io("create", &path, &error))?;
+    let file = File::create_new(&path).map_err(|error| Error::io("create", &path, error))?;
     inherit_access(&file, folder, FILE_MODE_MASK);
     Ok(file)
 }
 
 pub(crate) fn rename(from: &Path, to: &Path) -> Result<()> {
-    fs::rename(from, to).map_err(|error| Error::io("rename", from, &error))
+    fs::rename(from, to).map_err(|error| Error::io("rename", from, error))
 }
 
 pub(crate) fn sync(folder: &Path) -> Result<()> {
-    File::open(folder).and_then(|folder| folder.sync_all()).map_err(|error| Error::io("sync", folder, &error))
+    File::open(folder).and_then(|folder| folder.sync_all()).map_err(|error| Error::io("sync", folder, error))
 }
 
 pub(crate) fn refuse_existing(path: &Path) -> Result<()> {
@@ -68,7 +68,7 @@ pub(crate) fn inherit_access(file: &File, parent: &Path, mode_mask: u32) {
 pub(crate) fn list(folder: &Path) -> Result<Vec<OsString>> {
     let names: io::Result<_> =
         fs::read_dir(folder).and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect());
-    names.map_err(|error| Error::io("list", folder, &error))
+    names.map_err(|error| Error::io("list", folder, error))
 }
 
 pub(crate) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
@@ -106,5 +106,5 @@ pub(crate) fn list_moved_aside(folder: &Path) -> Vec<PathBuf> {
 /// Runs work on files without blocking other tasks.
 pub(crate) async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     let result = tokio::task::spawn_blocking(work).await;
-    result.map_err(|error| Error::unavailable(format!("the work on the queue's files was interrupted: {error}")))?
+    result.map_err(|error| Error::unavailable("the work on the queue's files was interrupted").because(error))?
 }

@@ -76,18 +76,19 @@ impl BrokerTls {
 
     fn read(&self) -> Result<ClientConfig> {
         let mut config = eyrie_api::client::Tls::trusting(self.ca_file.as_deref())
-            .map_err(|error| Error::config(error.to_string()))?;
+            .map_err(|error| Error::of(ErrorKind::Config, error))?;
         let (Some(cert), Some(key)) = (&self.cert_file, &self.key_file) else { return Ok(config) };
 
-        let invalid = |path: &Path, cause: String| Error::config(format!("cannot use {}: {cause}", path.display()));
-        let read = |path: &Path| eyrie_text::read_pem(path).map_err(|error| invalid(path, error.to_string()));
+        let invalid = |path: &Path| Error::config(format!("cannot use {}", path.display()));
+        let read = |path: &Path| eyrie_text::read_pem(path).map_err(|error| invalid(path).because(error));
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read(cert)?).collect();
-        let chain = chain.map_err(|error| invalid(cert, error.to_string()))?;
+        let chain = chain.map_err(|error| invalid(cert).because(error))?;
+        // the parser's error is dropped, since it may quote a line of the key
         let private_key = PrivateKeyDer::from_pem_slice(&read(key)?)
-            .map_err(|_| invalid(key, "the file contains no unencrypted private key".to_owned()))?;
+            .map_err(|_| invalid(key).because("the file contains no unencrypted private key"))?;
 
         let identity = CertifiedKey::from_der(chain, private_key, config.crypto_provider());
-        let identity = identity.map_err(|error| invalid(cert, error.to_string()))?;
+        let identity = identity.map_err(|error| invalid(cert).because(error))?;
         config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(identity));
         Ok(config)
     }
@@ -101,7 +102,7 @@ impl Credentials {
         run_blocking(move || {
             let tls = tls.as_ref().map(BrokerTls::read).transpose()?.map(Arc::new);
             let secret = secret.as_ref().map(SecretSource::resolve).transpose();
-            Ok(Self { tls, secret: secret.map_err(|error| Error::config(error.cause))? })
+            Ok(Self { tls, secret: secret.map_err(|error| Error::config(&error.cause).caused_by(error))? })
         })
         .await
     }
@@ -224,6 +225,6 @@ async fn finish_within<T>(name: &str, limit: Duration, work: impl Future<Output 
             Some(_) => ErrorKind::Denied,
             None => ErrorKind::Unavailable,
         };
-        Error::new(kind, format!("{name}: {}", plain_cause(&error)))
+        Error::new(kind, format!("{name}: {}", plain_cause(&error))).caused_by(error)
     })
 }

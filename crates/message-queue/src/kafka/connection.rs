@@ -64,10 +64,10 @@ impl Connection {
 
     pub(super) async fn call<R: Request + Sync>(&mut self, request: &R, limit: Duration) -> Result<R::Response> {
         let name = self.socket.name.clone();
-        let unsupported = |cause: String| Error::config(format!("{name} does not accept request {}: {cause}", R::KEY));
+        let unsupported = || Error::config(format!("{name} does not accept request {}", R::KEY));
         let version = self
             .version::<R>()
-            .ok_or_else(|| unsupported("the broker and Eyrie have no protocol version in common".into()))?;
+            .ok_or_else(|| unsupported().because("the broker and Eyrie have no protocol version in common"))?;
         self.last_request = self.last_request.wrapping_add(1);
         let header = RequestHeader::default()
             .with_request_api_key(R::KEY)
@@ -78,46 +78,45 @@ impl Connection {
         let mut frame = BytesMut::new();
         frame.put_u32(0);
         let encoded = header.encode(&mut frame, R::header_version(version));
-        encoded.and_then(|()| request.encode(&mut frame, version)).map_err(|error| unsupported(error.to_string()))?;
-        let len = u32::try_from(frame.len() - size_of::<u32>()).map_err(|error| unsupported(error.to_string()))?;
+        encoded.and_then(|()| request.encode(&mut frame, version)).map_err(|error| unsupported().because(error))?;
+        let len = u32::try_from(frame.len() - size_of::<u32>()).map_err(|error| unsupported().because(error))?;
         frame[..size_of::<u32>()].copy_from_slice(&len.to_be_bytes());
         self.socket.send(&frame).await?;
 
         let mut frame = self.socket.receive(limit).await?;
-        let invalid = |cause: String| Error::unavailable(format!("{name} has sent an invalid response: {cause}"));
+        let invalid = || Error::unavailable(format!("{name} has sent an invalid response"));
         let header = ResponseHeader::decode(&mut frame, R::Response::header_version(version));
-        if header.map_err(|error| invalid(error.to_string()))?.correlation_id != self.last_request {
-            return Err(invalid("the response is for another request".into()));
+        if header.map_err(|error| invalid().because(error))?.correlation_id != self.last_request {
+            return Err(invalid().because("the response is for another request"));
         }
-        R::Response::decode(&mut frame, version).map_err(|error| invalid(error.to_string()))
+        R::Response::decode(&mut frame, version).map_err(|error| invalid().because(error))
     }
 
     async fn log_in(&mut self, sasl: &KafkaSasl, password: &str) -> Result<()> {
         let name = self.socket.name.clone();
-        let denied =
-            |cause: String| Error::denied(format!("authentication to {name} as {} failed: {cause}", sasl.username));
+        let denied = || Error::denied(format!("authentication to {name} as {} failed", sasl.username));
         let mechanism = sasl.mechanism.name();
         let handshake = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism));
         let response = self.call(&handshake, limits::BROKER_REQUEST_TIMEOUT).await?;
         if response.error_code != 0 {
-            let offered: Vec<&str> = response.mechanisms.iter().map(StrBytes::as_str).collect();
-            return Err(denied(format!("the broker does not support {mechanism}, only [{}]", offered.join(", "))));
+            let offered = response.mechanisms.iter().map(StrBytes::as_str).collect::<Vec<_>>().join(", ");
+            return Err(denied().because(format!("the broker does not support {mechanism}, only [{offered}]")));
         }
 
         let config = SASLConfig::with_credentials(None, sasl.username.clone(), password.to_owned());
-        let client = SASLClient::new(config.map_err(|error| denied(error.to_string()))?);
-        let mechanism = Mechname::parse(mechanism.as_bytes()).map_err(|error| denied(error.to_string()))?;
-        let mut session = client.start_suggested(&[mechanism]).map_err(|error| denied(error.to_string()))?;
+        let client = SASLClient::new(config.map_err(|error| denied().because(error))?);
+        let mechanism = Mechname::parse(mechanism.as_bytes()).map_err(|error| denied().because(error))?;
+        let mut session = client.start_suggested(&[mechanism]).map_err(|error| denied().because(error))?;
 
         let mut challenge = None;
         loop {
             let mut proof = Vec::new();
-            let state = session.step(challenge.as_deref(), &mut proof).map_err(|error| denied(error.to_string()))?;
+            let state = session.step(challenge.as_deref(), &mut proof).map_err(|error| denied().because(error))?;
             if state.has_sent_message() {
                 let request = SaslAuthenticateRequest::default().with_auth_bytes(proof.into());
                 let response = self.call(&request, limits::BROKER_REQUEST_TIMEOUT).await?;
                 if let Some(error) = ResponseError::try_from_code(response.error_code) {
-                    return Err(denied(error.to_string()));
+                    return Err(denied().because(error));
                 }
                 challenge = Some(response.auth_bytes);
             }
@@ -139,5 +138,5 @@ pub(super) fn check(code: i16, subject: &str) -> Result<()> {
         _ if error.is_retriable() => (ErrorKind::Unavailable, ""),
         _ => (ErrorKind::Config, ""),
     };
-    Err(Error::new(kind, format!("{subject}: the broker returned {error}{advice}")))
+    Err(Error::new(kind, format!("{subject}: the broker returned {error}{advice}")).caused_by(error))
 }

@@ -49,7 +49,7 @@ pub(super) fn encode(messages: &[Message], producer: Producer, first_sequence: i
     let mut batch = BytesMut::new();
     let options = RecordEncodeOptions { version: 2, compression: Compression::Zstd };
     let encoded = RecordBatchEncoder::encode(&mut batch, &records, &options);
-    encoded.map_err(|error| Error::config(format!("a message cannot be encoded for Kafka: {error}")))?;
+    encoded.map_err(|error| Error::config("a message cannot be encoded for Kafka").because(error))?;
     Ok(batch.freeze())
 }
 
@@ -58,7 +58,8 @@ pub(super) fn decode(mut batches: Bytes, from: i64) -> Result<Vec<(i64, Message)
     let mut messages = Vec::new();
     while let Some(len) = read_batch_len(&batches).filter(|len| *len <= batches.len()) {
         let batch = RecordBatchDecoder::decode(&mut batches.split_to(len));
-        let batch = batch.map_err(|error| Error::damaged(format!("a batch at offset {from} or later: {error}")))?;
+        let batch =
+            batch.map_err(|error| Error::damaged(format!("a batch at offset {from} or later")).because(error))?;
         for record in batch.records.into_iter().filter(|record| record.offset >= from) {
             messages.push((record.offset, to_message(record)));
         }

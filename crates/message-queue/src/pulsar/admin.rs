@@ -37,7 +37,7 @@ impl<'c> Admin<'c> {
         if let Some(tls) = tls {
             builder = builder.tls_backend_preconfigured(rustls::ClientConfig::clone(&tls));
         }
-        let client = builder.build().map_err(|error| Error::config(error.to_string()))?;
+        let client = builder.build().map_err(|error| Error::of(ErrorKind::Config, error))?;
         Ok(Self { config, credentials, client })
     }
 
@@ -111,7 +111,10 @@ impl<'c> Admin<'c> {
     /// Returns the response, which is null if it is empty, or if what was to be created exists.
     async fn call(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value> {
         let subject = format!("Pulsar's admin API at {} (`admin` in `milvus.queue`)", self.config.admin_url());
-        let unreachable = |_| Error::unavailable(format!("{subject} does not respond"));
+        // the URL of a redirect may contain credentials
+        let unreachable = |error: reqwest::Error| {
+            Error::unavailable(format!("{subject} does not respond")).caused_by(error.without_url())
+        };
         let mut url = format!("{}/admin/v2/{path}", self.config.admin_url());
 
         for _ in 0..limits::PULSAR_REDIRECTS_MAX {

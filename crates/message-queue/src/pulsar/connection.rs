@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use magnetar_proto::frame::{encode_command, encode_payload};
 use magnetar_proto::pb::base_command::Type;
 use magnetar_proto::pb::command_lookup_topic_response::LookupType;
 use magnetar_proto::pb::{
@@ -96,7 +97,7 @@ impl Connection {
 
     pub(super) async fn send(&mut self, command: &BaseCommand) -> Result<()> {
         let mut frame = BytesMut::new();
-        magnetar_proto::frame::encode_command(&mut frame, command).map_err(|error| Error::config(error.to_string()))?;
+        encode_command(&mut frame, command).map_err(|error| Error::of(ErrorKind::Config, error))?;
         self.socket.send(&frame).await
     }
 
@@ -107,8 +108,7 @@ impl Connection {
         body: &[u8],
     ) -> Result<()> {
         let mut frame = BytesMut::new();
-        let encoded = magnetar_proto::frame::encode_payload(&mut frame, command, metadata, body);
-        encoded.map_err(|error| Error::config(error.to_string()))?;
+        encode_payload(&mut frame, command, metadata, body).map_err(|error| Error::of(ErrorKind::Config, error))?;
         self.socket.send(&frame).await
     }
 

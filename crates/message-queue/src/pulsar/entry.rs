@@ -8,7 +8,7 @@ use magnetar_proto::pb::{CompressionType, KeyValue, MessageMetadata, SingleMessa
 use prost::Message as _;
 
 use super::Position;
-use crate::{Error, Message, Result, limits};
+use crate::{Error, ErrorKind, Message, Result, limits};
 
 /// A message as a subscription gets it.
 #[derive(Clone)]
@@ -96,8 +96,8 @@ fn truncated() -> Error {
     Error::damaged("it is shorter than its declared length")
 }
 
-fn damaged(cause: impl std::fmt::Display) -> Error {
-    Error::damaged(cause.to_string())
+fn damaged(source: impl std::error::Error + Send + Sync + 'static) -> Error {
+    Error::of(ErrorKind::Damaged, source)
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ use super::{Position, PulsarConfig};
 use crate::message::write_groups;
 use crate::network::Retries;
 use crate::rebuild::{Sink, other_messages, read_after};
-use crate::{Channel, Error, Message, Needs, Preparation, Rebuilt, Result, limits};
+use crate::{Channel, Error, ErrorKind, Message, Needs, Preparation, Rebuilt, Result, limits};
 
 /// The only producer of its connection.
 const PRODUCER: u64 = 1;
@@ -98,6 +98,7 @@ impl Writer {
                 admin.set_retention(name).await.map_err(|error| {
                     let next = config.retention_command();
                     Error::new(error.kind, format!("Pulsar would delete the restored messages: {error}. Run `{next}`"))
+                        .caused_by(error)
                 })?;
             }
         }
@@ -211,7 +212,7 @@ impl Producer {
 
     async fn send(&mut self, message: &Message, sequence: u64) -> Result<()> {
         let too_large = |_| Error::config("a message is too large for Pulsar");
-        let body = zstd::bulk::compress(&message.payload, 0).map_err(|error| Error::config(error.to_string()))?;
+        let body = zstd::bulk::compress(&message.payload, 0).map_err(|error| Error::of(ErrorKind::Config, error))?;
         check_size(&self.connection, &self.topic, body.len())?;
 
         let to_pair = |(key, value): (&String, &String)| KeyValue { key: key.clone(), value: value.clone() };

@@ -57,14 +57,14 @@ pub(super) fn lock(folder: &Path) -> Result<File> {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => File::options().write(true).open(&path),
         Err(error) => Err(error),
     };
-    let file = file.map_err(|error| Error::io("open", &path, &error))?;
+    let file = file.map_err(|error| Error::io("open", &path, error))?;
 
     match rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(file),
         Err(Errno::AGAIN | Errno::ACCESS) => {
             Err(Error::not_empty(format!("{} is in use by Milvus or by another restore", folder.display())))
         }
-        Err(error) => Err(Error::io("lock", folder, &error.into())),
+        Err(error) => Err(Error::io("lock", folder, error.into())),
     }
 }
 

@@ -60,7 +60,7 @@ impl Backend for RocksMq {
 
     async fn check_reachable(&self) -> Result<()> {
         let path = self.0.join("CURRENT");
-        run_blocking(move || std::fs::File::open(&path).map(drop).map_err(|error| Error::io("read", &path, &error)))
+        run_blocking(move || std::fs::File::open(&path).map(drop).map_err(|error| Error::io("read", &path, error)))
             .await
     }
 

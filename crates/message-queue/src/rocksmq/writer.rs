@@ -158,14 +158,14 @@ impl NewDatabase {
     fn put(&mut self, puts: &[(String, Bytes)]) -> Result<()> {
         let record = write_batch::encode_puts(self.next_sequence, puts);
         self.next_sequence += puts.len() as u64;
-        self.log.append(&record).map_err(|error| Error::io("write in", &self.folder, &error))
+        self.log.append(&record).map_err(|error| Error::io("write in", &self.folder, error))
     }
 
     /// Replaces the folder's database. After each step it has the old messages, or the new ones that continue them.
     fn commit(&mut self) -> Result<()> {
         let output = &mut self.log.output;
         let synced = output.flush().and_then(|()| output.get_ref().sync_all());
-        synced.map_err(|error| Error::io("write in", &self.folder, &error))?;
+        synced.map_err(|error| Error::io("write in", &self.folder, error))?;
 
         let old_files = folder::numbered_files(&self.folder)?;
         let manifest_number = old_files.iter().map(|file| file.number).max().unwrap_or_default() + 1;
@@ -182,13 +182,13 @@ impl NewDatabase {
         }
 
         for file in old_files {
-            std::fs::remove_file(&file.path).map_err(|error| Error::io("remove", &file.path, &error))?;
+            std::fs::remove_file(&file.path).map_err(|error| Error::io("remove", &file.path, error))?;
         }
         files::sync(&self.folder)
     }
 
     fn switch_manifest(&self, manifest_number: u64, log_number: u64) -> Result<()> {
-        let failed = |error: std::io::Error| Error::io("write in", &self.folder, &error);
+        let failed = |error: std::io::Error| Error::io("write in", &self.folder, error);
         let name = format!("MANIFEST-{manifest_number:06}");
         let mut log = LogWriter::new(files::create_file(&self.folder, &name)?);
         log.append(&manifest::encode_first_edit(log_number)).and_then(|()| log.output.sync_all()).map_err(failed)?;

@@ -53,9 +53,9 @@ impl LocalLog {
         let path = self.folder(segment).join(DATA);
         let file = match File::open(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            opened => opened.map_err(|error| Error::io("open", &path, &error))?,
+            opened => opened.map_err(|error| Error::io("open", &path, error))?,
         };
-        let len = file.metadata().map_err(|error| Error::io("read", &path, &error))?.len();
+        let len = file.metadata().map_err(|error| Error::io("read", &path, error))?.len();
 
         let mut opened = SegmentFile { file, path, len, end: FileEnd::Open, warning: None };
         opened.warning =
@@ -85,7 +85,7 @@ impl LocalLog {
             file.write_all(bytes)?;
             file.sync_all()
         });
-        written.map_err(|error| Error::io("write", &path, &error))
+        written.map_err(|error| Error::io("write", &path, error))
     }
 
     fn folder(&self, segment: i64) -> PathBuf {
@@ -145,7 +145,7 @@ impl SegmentFile {
     fn read(&self, offset: u64, len: usize) -> Result<Bytes> {
         let left = usize::try_from(self.len.saturating_sub(offset)).unwrap_or(usize::MAX);
         let mut bytes = vec![0; len.min(left)];
-        self.file.read_exact_at(&mut bytes, offset).map_err(|error| Error::io("read", &self.path, &error))?;
+        self.file.read_exact_at(&mut bytes, offset).map_err(|error| Error::io("read", &self.path, error))?;
         Ok(bytes.into())
     }
 }

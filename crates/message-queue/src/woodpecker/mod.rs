@@ -112,7 +112,7 @@ impl Backend for Store {
     async fn check_reachable(&self) -> Result<()> {
         // the bucket is that of Milvus's objects
         let Self::Folder(path) = self.clone() else { return Ok(()) };
-        run_blocking(move || std::fs::read_dir(&path).map(drop).map_err(|error| Error::io("read", &path, &error))).await
+        run_blocking(move || std::fs::read_dir(&path).map(drop).map_err(|error| Error::io("read", &path, error))).await
     }
 
     async fn check_unlocked(&self) -> Result<()> {

@@ -434,7 +434,7 @@ impl GrpcLogStore {
         let channel = match self.channels.remove(server) {
             Some(channel) => channel,
             None => Endpoint::from_shared(format!("http://{server}"))
-                .map_err(|_| describe_failure(server, "the address is not valid"))?
+                .map_err(|error| describe_failure(server, "the address is not valid").caused_by(error))?
                 .connect_timeout(limits::WOODPECKER_CONNECT_TIMEOUT)
                 .connect_lazy(),
         };
@@ -443,11 +443,11 @@ impl GrpcLogStore {
         let response = tokio::time::timeout(limits::WOODPECKER_RESPONSE_TIMEOUT, sent)
             .await
             .map_err(|_| describe_failure(server, "the server does not respond"))?
-            .map_err(|status| describe_failure(server, status.message()))?;
+            .map_err(|status| describe_failure(server, status.message()).caused_by(status))?;
 
         // after a failure, the name is resolved again
         self.channels.insert(server.to_owned(), channel);
-        unary::decode(response).map_err(|status| describe_failure(server, status.message()))
+        unary::decode(response).map_err(|status| describe_failure(server, status.message()).caused_by(status))
     }
 }
 

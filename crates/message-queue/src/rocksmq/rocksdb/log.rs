@@ -42,8 +42,8 @@ pub(crate) struct Record {
 
 impl LogReader {
     pub(crate) fn open(path: &Path) -> Result<Self> {
-        let file = File::open(path).map_err(|error| Error::io("open", path, &error))?;
-        let metadata = file.metadata().map_err(|error| Error::io("read", path, &error))?;
+        let file = File::open(path).map_err(|error| Error::io("open", path, error))?;
+        let metadata = file.metadata().map_err(|error| Error::io("read", path, error))?;
         let identity = (metadata.dev(), metadata.ino());
         Ok(Self { path: path.to_owned(), file, identity, len: metadata.len(), buffer: Vec::new(), buffer_offset: 0 })
     }
@@ -149,7 +149,7 @@ impl LogReader {
         self.buffer_offset = offset;
         if let Err(error) = self.file.read_exact_at(&mut self.buffer, offset) {
             self.buffer.clear();
-            return Err(Error::io("read", &self.path, &error));
+            return Err(Error::io("read", &self.path, error));
         }
         Ok(&self.buffer)
     }

@@ -61,7 +61,7 @@ impl Manifest {
     /// The path of the manifest that is in use in `folder`.
     pub(crate) fn current(folder: &Path) -> Result<PathBuf> {
         let path = folder.join("CURRENT");
-        let content = std::fs::read(&path).map_err(|error| Error::io("read rocksmq's file", &path, &error))?;
+        let content = std::fs::read(&path).map_err(|error| Error::io("read rocksmq's file", &path, error))?;
         let number = str::from_utf8(&content).ok().and_then(|name| name.strip_prefix("MANIFEST-")?.strip_suffix('\n'));
         match number {
             Some(number) if number.parse::<u64>().is_ok() => Ok(folder.join(format!("MANIFEST-{number}"))),

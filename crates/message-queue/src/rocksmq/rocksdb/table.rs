@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::block::{Block, Handle, TRAILER_LEN};
 use super::{Deletion, split_internal_key, unsupported};
 use crate::input::Input;
-use crate::{Error, Result, limits};
+use crate::{Error, ErrorKind, Result, limits};
 
 const FOOTER_LEN: u64 = 53;
 /// The footer's room for two handles.
@@ -140,9 +140,9 @@ impl TableFile {
     fn open(path: &Path) -> Result<Self> {
         let file = File::open(path).map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => Error::damaged(format!("rocksmq's table {} is missing", path.display())),
-            _ => Error::io("open", path, &error),
+            _ => Error::io("open", path, error),
         })?;
-        let len = file.metadata().map_err(|error| Error::io("read", path, &error))?.len();
+        let len = file.metadata().map_err(|error| Error::io("read", path, error))?.len();
         Ok(Self { file, len })
     }
 
@@ -155,7 +155,7 @@ impl TableFile {
             Ok(size) if size <= limits::RECORD_BYTES_MAX && offset.saturating_add(len) <= self.len => vec![0; size],
             _ => return Err(Error::damaged("a block lies beyond the end of the file")),
         };
-        self.file.read_exact_at(&mut bytes, offset).map_err(|error| Error::unavailable(error.to_string()))?;
+        self.file.read_exact_at(&mut bytes, offset).map_err(|error| Error::of(ErrorKind::Unavailable, error))?;
         Ok(bytes.into())
     }
 }
