@@ -11,19 +11,26 @@ use eyrie_tests::store::bounded;
 #[test]
 fn every_reader_warns_once_of_a_rolled_back_archive() -> Result<()> {
     let milvus = SmallMilvus::start()?;
-    let first = take_with(&milvus, 1)?;
-    let earlier = files(&milvus.path("archive/catalog"))?;
-    take_with(&milvus, 2)?;
-    for name in files(&milvus.path("archive/catalog"))?.into_keys().filter(|name| !earlier.contains_key(name)) {
-        fs::remove_file(milvus.path("archive/catalog").join(name))?;
-    }
+    let first = roll_back(&milvus)?;
 
-    for line in [&format!("diff --at {first} --to latest"), "heal --dry-run", "show", "ls", "hold kept"] {
+    for line in [&format!("diff --at {first} --to latest"), "heal --dry-run", "show", "ls", "drill", "hold kept"] {
         let outcome = milvus.backup(line)?;
         let warnings =
             outcome.text.lines().filter(|line| line.starts_with("warning:") && line.contains("seen earlier"));
         ensure!(warnings.count() == 1, "`{line}`: {outcome:?}");
     }
+    Ok(())
+}
+
+#[test]
+fn a_drill_of_a_rolled_back_archive_fails_and_leaves_room_for_the_lost_records() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    roll_back(&milvus)?;
+    let before = files(&milvus.path("archive/catalog"))?;
+
+    let outcome = milvus.backup("drill")?;
+    ensure!(outcome.code == 1, "{outcome:?}");
+    ensure!(files(&milvus.path("archive/catalog"))? == before, "{outcome:?}");
     Ok(())
 }
 
@@ -102,6 +109,17 @@ fn check_hold(milvus: &SmallMilvus, line: &str, revision: i64) -> Result<()> {
     let outcome = running.finish()?;
     ensure!(outcome.code == 0 && list_leases(milvus)?.is_empty(), "{outcome:?}");
     Ok(())
+}
+
+/// Takes two backups, and deletes the records of the second. Returns the revision of the first.
+fn roll_back(milvus: &SmallMilvus) -> Result<i64> {
+    let first = take_with(milvus, 1)?;
+    let earlier = files(&milvus.path("archive/catalog"))?;
+    take_with(milvus, 2)?;
+    for name in files(&milvus.path("archive/catalog"))?.into_keys().filter(|name| !earlier.contains_key(name)) {
+        fs::remove_file(milvus.path("archive/catalog").join(name))?;
+    }
+    Ok(first)
 }
 
 /// Takes a backup with a new segment, and returns its revision.

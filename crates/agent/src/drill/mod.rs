@@ -20,11 +20,12 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{Catalog, EndBound, PointInTime, RestoreRequest, Revision, Scope};
+use eyrie_archive::{Catalog, EndBound, PointInTime, Reading, RestoreRequest, Revision, Scope};
 use eyrie_capture::maintenance::requests;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
 
+use eyrie_repository::archive::differs_from_pin;
 use eyrie_repository::config::Config;
 use eyrie_repository::findings::Warning;
 use eyrie_repository::scratch::Scratch;
@@ -37,6 +38,7 @@ use eyrie_restore::whole::{
     self, Changes, ClusterTarget, Digest, InstanceSelection, Invocation, MetadataTarget, ObjectMode, ObjectsTarget,
     PreparedRestore, QueueTarget, Request, RestoreReport, Rpo,
 };
+use eyrie_text::command;
 
 pub(crate) use self::milvus::compare_keys;
 pub use self::milvus::{MilvusCommand, MilvusReport};
@@ -99,7 +101,7 @@ impl DrillRequest {
 #[boxed(?Send)]
 pub async fn drill(archive: &Archive, request: &DrillRequest, reporter: &Reporter) -> Result<DrillReport> {
     let (began, archive) = (Instant::now(), &archive.as_it_is());
-    let catalog = archive.read_catalog().await?.catalog;
+    let Reading { catalog, damage, .. } = archive.read_catalog().await?;
     let scratch = Scratch::make(&request.scratch, "eyrie-drill-")?.with_cleaner();
 
     let drill = Drill { archive, request, reporter, catalog: &catalog, scratch: &scratch, began };
@@ -111,6 +113,9 @@ pub async fn drill(archive: &Archive, request: &DrillRequest, reporter: &Reporte
 
     if let Err(problem) = ended {
         report.wrong.push(problem.to_string());
+    }
+    if let Some(damage) = damage.iter().find(|damage| differs_from_pin(damage)) {
+        report.wrong.push(format!("{damage}. Run `{}` for the next step", command!("verify")));
     }
     if report.full.is_none() {
         drill.name_attempt(&mut report);

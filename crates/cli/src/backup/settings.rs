@@ -6,6 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use eyrie_archive::{Catalog, PointInTime, TimelineId, UnixMillis};
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl, SecretSource};
 use eyrie_object_storage::crypto::Identities;
+use eyrie_object_storage::progress::{Event, Reporter};
 use eyrie_repository::archive::point_in_time::{is_relative, parse_at_or_label};
 use eyrie_repository::archive::running_backup::is_backup_running;
 use eyrie_repository::archive::typed_time::parse_start;
@@ -377,5 +378,10 @@ fn missing_archive() -> Error {
 
 /// The archive of a configuration, which prints its warnings.
 pub(super) fn open_archive(config: &Config, identities: &Identities) -> Result<Archive> {
-    Ok(Archive::open(config, identities)?.printing_warnings())
+    let reporter = Reporter::new(|event| {
+        if let Event::Warning(warning) = event {
+            eprintln!("warning: {warning}");
+        }
+    });
+    Ok(Archive::open(config, identities)?.reporting_to(reporter))
 }

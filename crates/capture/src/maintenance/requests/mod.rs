@@ -109,12 +109,12 @@ fn still_applies(catalog: &Catalog, record: &RecordBody) -> Result<bool> {
     }
 }
 
-/// Like [`record`], but the pin stays as it is: the next refresh of a plain copy would remove a pinned record.
+/// Like [`record`], but the pin is only compared, not moved: the next refresh of a plain copy would remove a pinned record.
 ///
 /// # Errors
 /// As [`record`].
 pub async fn record_without_pinning(archive: &Archive, records: Vec<RecordBody>) -> Result<()> {
-    record(&Archive::without_pin(archive.bucket().clone(), &archive.identities), records).await
+    record(&archive.expecting(archive.pinned()).taking_over(false), records).await
 }
 
 /// Counts how often a guest was replaced.
