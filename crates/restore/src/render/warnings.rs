@@ -32,7 +32,8 @@ impl Finding for Warning {
                 format!("revision {chosen} is not the newest point in time; {why}{}", renderer.offer_newer(*partial))
             }
             Self::CatalogDamaged { example: None } => {
-                "the archive's catalog is damaged (see the notes), so newer data may be missing".into()
+                let verify = command!("verify");
+                format!("the archive's catalog is damaged, so newer data may be missing; `{verify}` shows the damage")
             }
             Self::CatalogDamaged { example: Some(damage) } => {
                 format!("the archive's catalog is damaged, so newer data may be missing: {damage}")
