@@ -7,8 +7,7 @@ use std::convert::Infallible;
 
 use eyrie_archive::{Seq, names};
 use eyrie_capture::maintenance::locks;
-use eyrie_object_storage::bucket::{Bucket, BucketConfig};
-use eyrie_object_storage::crypto::Identities;
+use eyrie_object_storage::bucket::BucketConfig;
 use eyrie_repository::config::Config;
 use eyrie_repository::progress::Reporter;
 use eyrie_repository::{Archive, Result};
@@ -30,11 +29,10 @@ pub(crate) async fn keep_locks(config: &Config, reporter: &Reporter) -> Infallib
 }
 
 async fn extend(config: &Config, archive: &BucketConfig) -> Result<()> {
-    let bucket = Bucket::open(archive)?;
+    let opened = Archive::open_at(config, archive)?;
     // a note of the pass would make an empty place look used
-    if bucket.stat(names::record(Seq::FIRST).as_str()).await?.is_none() {
+    if opened.stat(&names::record(Seq::FIRST)).await?.is_none() {
         return Ok(());
     }
-    let opened = Archive::in_bucket(config, bucket, &Identities::default());
     locks::extend_if_due(&opened, archive.object_lock, &eyrie_object_storage::progress::Reporter::none()).await
 }

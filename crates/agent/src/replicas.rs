@@ -14,7 +14,6 @@ use eyrie_capture::maintenance::replica::{Copier, CopyReport};
 use eyrie_capture::maintenance::verify::slices::{Pass, Slice};
 use eyrie_capture::maintenance::verify::{self, CheckDepth, Report};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter as CopyReporter;
 use eyrie_repository::archive::state_file;
 use eyrie_repository::config::{Config, ReplicaSection};
@@ -80,17 +79,16 @@ struct ReplicaKeeper {
 
 impl ReplicaKeeper {
     async fn run(&self) -> Infallible {
-        let (origin, replica) = loop {
-            match self.open() {
-                Ok(buckets) => break buckets,
+        let (copier, replica) = loop {
+            match self.create_copier() {
+                Ok(created) => break created,
                 Err(error) => self.note_failure(&error),
             }
             tokio::time::sleep(self.interval()).await;
         };
         let path = state_file::path(&self.config, "replicas", &replica);
         let memory = JobMemory::new(&self.config, &replica.to_string());
-        let options = self.archive_in(&replica).writer_options();
-        let copier = Mutex::new(Copier::new(self.archive_in(&origin), replica, options));
+        let copier = Mutex::new(copier);
 
         tokio::select! {
             never = self.copy_regularly(&copier) => never,
@@ -102,8 +100,12 @@ impl ReplicaKeeper {
         Ok((Bucket::open(&self.config.archive)?, Bucket::open(&self.section.archive)?))
     }
 
-    fn archive_in(&self, bucket: &Bucket) -> Archive {
-        Archive::in_bucket(&self.config, bucket.clone(), &Identities::default())
+    /// Also returns the replica's bucket.
+    fn create_copier(&self) -> Result<(Copier, Bucket)> {
+        let origin = Archive::open_at(&self.config, &self.config.archive)?;
+        let replica = Bucket::open(&self.section.archive)?;
+        let options = Archive::open_at(&self.config, &self.section.archive)?.writer_options();
+        Ok((Copier::new(origin, replica.clone(), options), replica))
     }
 
     fn interval(&self) -> Duration {

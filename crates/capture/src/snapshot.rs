@@ -13,7 +13,7 @@ use eyrie_archive::record::{
 use eyrie_archive::{Revision, Sha256, TimelineId, UnixMillis, names};
 use eyrie_milvus::census::Census;
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::crypto::{Identities, Recipients};
+use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::ids;
 use eyrie_repository::archive::setup::Setup;
 use eyrie_repository::archive::upload;
@@ -76,7 +76,7 @@ impl BackupJob {
         let milvus = config.milvus.as_ref().map(MilvusBucket::open).transpose()?;
         let milvus = milvus.map(|milvus| milvus.copied_to(&archive));
         let source = Source::connect(&config.source()?).await?;
-        let archive = Archive::in_bucket(&config, archive, &Identities::default());
+        let archive = Archive::in_bucket(&config, archive);
         Ok(Self { source, archive, milvus, seal_to, config, reporter })
     }
 

@@ -69,7 +69,7 @@ pub async fn complete_config(
         return Ok(config);
     }
     if let Some(setup) = super::read_last_setup(archive, timeline).await? {
-        let described = setup.config_for_restore(&config.archive, ask)?;
+        let described = setup.config_for_restore(&config, ask)?;
         if described.milvus.is_some() {
             return Ok(described);
         }

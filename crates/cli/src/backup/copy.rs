@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use eyrie_basics::UnixMillis;
 use eyrie_capture::maintenance::replica::{Copier, CopyReport};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
-use eyrie_object_storage::crypto::Identities;
 use eyrie_repository::config::Config;
 use eyrie_repository::wording::plural;
 use eyrie_repository::{Archive, Error, ErrorKind, Result};
@@ -72,12 +71,11 @@ impl CopyArchive {
     }
 
     async fn copy_to(&self, config: &Config, target: &BucketConfig) -> Exit {
-        let origin = Bucket::open(&config.archive).or_refuse(self.output)?;
+        let origin = Archive::open_at(config, &config.archive).or_refuse(self.output)?;
         let replica = Bucket::open(target).or_refuse(self.output)?;
 
-        let mut options = Archive::in_bucket(config, replica.clone(), &Identities::default()).writer_options();
+        let mut options = Archive::open_at(config, target).or_refuse(self.output)?.writer_options();
         options.accept_damage = self.accept_damage;
-        let origin = Archive::in_bucket(config, origin, &Identities::default());
         let mut copier = Copier::new(origin, replica.clone(), options);
 
         let copied = copier.copy(&Progress::new("copy", self.output).scoped()).await;

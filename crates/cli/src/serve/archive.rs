@@ -3,8 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::crypto::Identities;
 use eyrie_repository::Archive;
 use eyrie_repository::archive::traces::has_backup;
 use eyrie_server::ArchiveCheck;
@@ -29,8 +27,7 @@ pub(super) fn check_of(config_file: PathBuf) -> Box<ArchiveCheck> {
 async fn describe_backups(config_file: &Path) -> eyrie_repository::Result<Option<String>> {
     let config = crate::config::read(config_file)?;
     for archive in std::iter::once(&config.archive).chain(config.replicas.iter().map(|replica| &replica.archive)) {
-        let bucket = Bucket::open(archive)?;
-        if has_backup(&Archive::in_bucket(&config, bucket, &Identities::default())).await? {
+        if has_backup(&Archive::open_at(&config, archive)?).await? {
             return Ok(Some(format!("the archive {} has a backup", archive.url)));
         }
     }

@@ -6,7 +6,6 @@ use eyrie_object_storage::bucket::{Bucket, BucketConfig};
 use tokio::sync::OnceCell;
 
 use super::index::Lookup;
-use super::opened::Warnings;
 use super::pin::PinFile;
 use super::{Archive, download};
 use crate::Result;
@@ -50,9 +49,8 @@ impl OtherCopy {
     async fn open(of: &Archive, config: &BucketConfig) -> Result<Self> {
         let bucket = Bucket::open(config)?;
         let pin = of.pin.as_ref().map(|pin| pin.beside(&bucket));
-        let mut archive = Archive::new(bucket, &of.identities, pin);
         // the copy's own warnings would be taken for those of the archive
-        archive.warnings = Warnings::Silent;
+        let mut archive = Archive::new(bucket, &of.identities, pin).silence();
         archive.scratch.clone_from(&of.scratch);
         archive.lease_time = of.for_view().lease_time;
 

@@ -24,6 +24,9 @@ use crate::config::Config;
 /// A view that ends sooner writes no lease. At worst it fails, and is loaded again.
 const VIEW_DELAY: Duration = Duration::from_secs(3);
 
+/// How often a read begins the write of its lease. A release cancels that write, and so does the end of a runtime.
+const WRITE_ATTEMPTS: u32 = 8;
+
 /// The releases of archives that were dropped while they held points.
 static RELEASES: Mutex<Vec<JoinHandle<()>>> = Mutex::new(Vec::new());
 
@@ -112,9 +115,11 @@ impl Archive {
 
     /// Holds data that is about to be read, unless it is held.
     pub(super) async fn hold_for_reading(&self, leased: Leased, files: &KeptFiles) {
-        let write = lock(&self.leases.wanted).add(self, leased, files);
-        if let Some(write) = write {
-            let _ = write.await;
+        for _ in 0..WRITE_ATTEMPTS {
+            let Some(write) = lock(&self.leases.wanted).add(self, leased, files) else { return };
+            if write.await.is_ok() {
+                return;
+            }
         }
     }
 
@@ -185,7 +190,10 @@ impl Wanted {
 
     /// Starts the write of a lease that is new or due. Returns what a read must wait for.
     fn add(&mut self, archive: &Archive, leased: Leased, files: &KeptFiles) -> Option<Shared<oneshot::Receiver<()>>> {
-        let is_due = |lease: &WantedLease| leased == Leased::Everything && lease.since.elapsed() >= RENEW_EVERY;
+        let is_due = |lease: &WantedLease| {
+            let is_cancelled = lease.write.as_ref().is_some_and(|write| matches!(write.peek(), Some(Err(_))));
+            is_cancelled || (leased == Leased::Everything && lease.since.elapsed() >= RENEW_EVERY)
+        };
         if let Some(lease) = self.leases.get_mut(&leased).filter(|lease| !is_due(lease)) {
             if lease.files.is_empty() {
                 lease.files = files.clone();

@@ -1,9 +1,10 @@
 //! An opened archive: its bucket, the keys that decrypt it, its pin, and the leases of its readers.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io::Write;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, Once};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
@@ -41,8 +42,12 @@ pub struct Archive {
     expected: Option<Link>,
     /// Whether a command that writes to it stops a running backup, instead of asking that to write.
     takes_over: bool,
-    pub(super) warnings: Warnings,
-    reviews: Arc<Reviews>,
+    /// Gets its warnings, except those about the pin.
+    reporter: Option<Reporter>,
+    /// Whether its owner reports a contradiction of the pin. Only upkeep can ask for that.
+    is_silent: bool,
+    /// Whether it is a replica, by the last reading that was compared with the pin.
+    pub(super) reviewed: Arc<Mutex<Option<bool>>>,
     /// Where an intact copy of a damaged file may be.
     pub(super) copies: Arc<OtherCopies>,
     /// Whether a reader uses other files in the place of a damaged one.
@@ -54,33 +59,6 @@ pub struct Archive {
     pub(super) leasing: Leasing,
 }
 
-/// Which warnings an archive prints to standard error. No command can keep it from printing those about the pin.
-#[derive(Clone)]
-pub(super) enum Warnings {
-    OfPin,
-    All,
-    /// Those about the pin; the reporter gets all.
-    Reported(Reporter),
-    /// None, for upkeep that reports a contradiction by itself.
-    Silent,
-}
-
-/// What came of comparing an archive's catalog with its pin.
-struct Reviews {
-    /// Whether it is a replica, by the last reading that was compared.
-    is_replica: Mutex<Option<bool>>,
-    pin_warning: Once,
-    mismatch_warning: Once,
-    unchecked_warning: Once,
-}
-
-impl Default for Reviews {
-    fn default() -> Self {
-        let is_replica = Mutex::default();
-        Self { is_replica, pin_warning: Once::new(), mismatch_warning: Once::new(), unchecked_warning: Once::new() }
-    }
-}
-
 /// The last reading of a catalog, and when it began.
 pub(super) type SharedReading = Arc<Mutex<Option<(Instant, Reading)>>>;
 
@@ -90,7 +68,7 @@ impl Archive {
     /// # Errors
     /// Its settings are invalid.
     pub fn open(config: &Config, identities: &Identities) -> Result<Self> {
-        let archive = Self::in_bucket(config, Bucket::open(&config.archive)?, identities);
+        let archive = Self::with_config(config, Bucket::open(&config.archive)?, identities);
         // an earlier state is older than the replicas
         if config.archive.as_of.is_some() {
             return Ok(archive);
@@ -98,8 +76,15 @@ impl Archive {
         Ok(archive.with_copies(config.replicas.iter().map(|replica| replica.archive.clone()).collect()))
     }
 
-    /// The archive in this bucket, with the pin and the temporary folder of a configuration.
-    pub fn in_bucket(config: &Config, bucket: Bucket, identities: &Identities) -> Self {
+    /// Another archive, such as a replica, with the pin folder and the temporary folder of a configuration.
+    ///
+    /// # Errors
+    /// The bucket's settings are invalid.
+    pub fn open_at(config: &Config, bucket: &BucketConfig) -> Result<Self> {
+        Ok(Self::with_config(config, Bucket::open(bucket)?, &Identities::default()))
+    }
+
+    pub(super) fn with_config(config: &Config, bucket: Bucket, identities: &Identities) -> Self {
         // an earlier state lacks the newest record that this machine has seen
         let pin = (!bucket.is_earlier_state()).then(|| config.pin(&bucket));
         Self { scratch: config.temp_dir(), lease_time: LeaseTime::choose(config), ..Self::new(bucket, identities, pin) }
@@ -114,8 +99,9 @@ impl Archive {
             pin,
             expected: None,
             takes_over: false,
-            warnings: Warnings::OfPin,
-            reviews: Arc::default(),
+            reporter: None,
+            is_silent: false,
+            reviewed: Arc::default(),
             copies: Arc::default(),
             avoids_damage: true,
             shared: None,
@@ -127,25 +113,24 @@ impl Archive {
 
     /// A silent clone with this record in the place of the pin. Its readings do not count as comparisons with the pin.
     pub(super) fn replace_pin(&self, expected: Option<Link>) -> Self {
-        Self { pin: None, expected, shared: None, reviews: Arc::default(), warnings: Warnings::Silent, ..self.clone() }
+        Self { pin: None, expected, shared: None, reviewed: Arc::default(), reporter: None, ..self.clone() }.silence()
     }
 
-    /// Prints all its warnings, not only those about the pin.
-    #[must_use]
-    pub fn printing_warnings(self) -> Self {
-        Self { warnings: Warnings::All, ..self }
+    pub(super) fn silence(self) -> Self {
+        Self { is_silent: true, ..self }
     }
 
-    /// Sends its warnings to this reporter. Those about the pin are printed as well.
+    /// Sends its warnings to this reporter. Those about the pin go to standard error.
     #[must_use]
     pub fn reporting_to(self, reporter: Reporter) -> Self {
-        Self { warnings: Warnings::Reported(reporter), ..self }
+        Self { reporter: Some(reporter), ..self }
     }
 
     /// Lets readers use these archives for files that are damaged in this one.
     #[must_use]
     pub fn with_copies(self, copies: Vec<BucketConfig>) -> Self {
-        Self { copies: Arc::new(OtherCopies { configs: copies, ..OtherCopies::default() }), ..self }
+        // a silent copy must not pass its silence on
+        Self { copies: Arc::new(OtherCopies { configs: copies, ..OtherCopies::default() }), is_silent: false, ..self }
     }
 
     /// The same archive for a test of it: damage is an error, even if other files have the same data.
@@ -173,10 +158,8 @@ impl Archive {
     }
 
     pub(super) fn warn(&self, warning: String) {
-        match &self.warnings {
-            Warnings::All => print_warning(&warning),
-            Warnings::Reported(reporter) => reporter.warn(warning),
-            Warnings::OfPin | Warnings::Silent => {}
+        if let Some(reporter) = &self.reporter {
+            reporter.warn(warning);
         }
     }
 
@@ -186,13 +169,15 @@ impl Archive {
         Self { takes_over, ..self }
     }
 
-    /// Uses another connection to the same bucket. One that leads elsewhere is ignored: the pin and the leases do not
-    /// apply there.
+    /// Uses another connection to the same bucket. One that leads elsewhere is only a warning: the pin and the leases do
+    /// not apply there.
     pub fn reconnect(&mut self, bucket: Bucket) {
         let locate = |bucket: &Bucket| (PinFile::name(bucket), bucket.is_earlier_state());
         if locate(&bucket) == locate(&self.bucket) {
             self.identities = key_rings::attach(&self.identities, &bucket);
             self.bucket = bucket;
+        } else {
+            self.warn_of_pin(format!("the settings of {self} now lead to another server; restart to use that server"));
         }
     }
 
@@ -240,10 +225,10 @@ impl Archive {
 
     /// Warns, once, of a catalog that contradicts the pin: a command that ignores the damage must not look successful.
     pub(super) fn review(&self, reading: Reading) -> Reading {
-        *lock(&self.reviews.is_replica) = Some(reading.catalog.replica().is_some());
+        *lock(&self.reviewed) = Some(reading.catalog.replica().is_some());
 
         if let Some(damage) = reading.damage.iter().find(|damage| differs_from_pin(damage)) {
-            self.warn_once(&self.reviews.mismatch_warning, format!("the archive's catalog is damaged: {damage}"));
+            self.warn_of_pin(format!("the archive's catalog is damaged: {damage}"));
         }
         reading
     }
@@ -262,27 +247,21 @@ impl Archive {
             Err(_) => "the archive did not respond in time".to_owned(),
         };
         if self.pinned().is_some() {
-            self.warn_once(
-                &self.reviews.unchecked_warning,
-                format!("cannot compare the catalog with the pin file: {cause}"),
-            );
+            self.warn_of_pin(format!("cannot compare the catalog with the pin file: {cause}"));
         }
     }
 
-    fn warn_once(&self, once: &Once, warning: String) {
-        once.call_once(|| self.warn_of_pin(warning));
-    }
-
+    /// Prints to standard error, so that no command can drop the warning. A process prints each text once.
     pub(super) fn warn_of_pin(&self, warning: String) {
-        if matches!(self.warnings, Warnings::OfPin | Warnings::Reported(_)) {
-            print_warning(&warning);
+        static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+        if !self.is_silent && lock(&PRINTED).insert(warning.clone()) {
+            let _ = writeln!(std::io::stderr().lock(), "warning: {}", eyrie_text::safe_text(&warning));
         }
-        self.warn(warning);
     }
 
     /// Whether it is a replica, by any reading that it has.
     pub(super) async fn is_replica(&self) -> Result<bool> {
-        let known = *lock(&self.reviews.is_replica);
+        let known = *lock(&self.reviewed);
         match known {
             Some(is_replica) => Ok(is_replica),
             None => Ok(self.read_recent_catalog().await?.catalog.replica().is_some()),
@@ -298,14 +277,10 @@ impl Archive {
     pub fn pinned(&self) -> Option<Link> {
         let Some(pin) = &self.pin else { return self.expected };
         pin.read().unwrap_or_else(|error| {
-            self.warn_once(&self.reviews.pin_warning, error.to_string());
+            self.warn_of_pin(error.to_string());
             None
         })
     }
-}
-
-fn print_warning(warning: &str) {
-    let _ = writeln!(std::io::stderr().lock(), "warning: {}", eyrie_text::safe_text(warning));
 }
 
 /// Whether the catalog lacks the pinned record, or has another in its place. The [`Archive`] has warned of that.

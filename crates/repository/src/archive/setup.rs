@@ -121,15 +121,15 @@ impl Setup {
         Config::parse(&self.backup).map_err(|error| error.context("the configuration in the archive"))
     }
 
-    /// A configuration for a restore from `archive` to where Milvus was. Its secrets come from fixed variables, from the
-    /// archive's own credentials, or from `ask`.
+    /// A configuration for a restore to where Milvus was, with the archive and the pin of `given`. Its secrets come from
+    /// fixed variables, from the archive's own credentials, or from `ask`.
     ///
     /// # Errors
     /// As [`Setup::config`], or secrets are missing. The error names all of them.
-    pub fn config_for_restore(&self, archive: &BucketConfig, ask: AskSecret<'_>) -> Result<Config> {
-        let stored = self.config()?;
+    pub fn config_for_restore(&self, given: &Config, ask: AskSecret<'_>) -> Result<Config> {
+        let (stored, archive, state) = (self.config()?, &given.archive, given.state.clone());
         let source = SourceSection { endpoints: stored.source.endpoints, ..SourceSection::default() };
-        let mut config = Config { source, milvus: stored.milvus, archive: archive.clone(), ..Config::default() };
+        let mut config = Config { source, milvus: stored.milvus, archive: archive.clone(), state, ..Config::default() };
         let Some(section) = &mut config.milvus else { return Ok(config) };
         (section.user, section.password, section.cert_file, section.key_file) = (None, None, None, None);
 
@@ -348,11 +348,13 @@ mod tests {
                       queue: {type: kafka, brokers: ['k:9092'], sasl: {username: u, password: !file /lost/kafka}}";
         let setup = Setup { backup: backup.to_owned(), ..Setup::default() };
 
-        let refusal = setup.config_for_restore(&BucketConfig::default(), &|_| None).unwrap_err();
+        let given = Config { state: Some("/pins".into()), ..Config::default() };
+        let refusal = setup.config_for_restore(&given, &|_| None).unwrap_err();
         for variable in [ACCESS_KEY, SECRET_KEY, KAFKA_PASSWORD, ETCD_PASSWORD] {
             assert!(refusal.next_step().contains(variable), "{refusal}");
         }
-        let config = setup.config_for_restore(&BucketConfig::default(), &|_| Some(Secret::new("typed"))).unwrap();
+        let config = setup.config_for_restore(&given, &|_| Some(Secret::new("typed"))).unwrap();
+        assert_eq!(config.state, given.state);
         assert_eq!(config.milvus.unwrap().bucket.secret_key, Some(SecretSource::Given(Secret::new("typed"))));
     }
 

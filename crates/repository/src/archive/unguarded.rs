@@ -7,7 +7,7 @@ use eyrie_object_storage::crypto::Identities;
 use super::Archive;
 use super::catalog::OpenOptions;
 use super::leases::LeaseTime;
-use super::opened::Warnings;
+use crate::config::Config;
 
 /// What only upkeep may do with an [`Archive`]. These methods are a trait's, because only a crate that can name a trait
 /// can call them, and `eyrie-guards` does not list it.
@@ -19,6 +19,9 @@ pub trait Unguarded: Sized {
     fn of(bucket: &Bucket) -> Self {
         Self::without_pin(bucket.clone(), &Identities::default())
     }
+
+    /// The archive in this bucket, with the pin and the temporary folder of a configuration, and without private keys.
+    fn in_bucket(config: &Config, bucket: Bucket) -> Self;
 
     /// The archive that a writer with these options opens. The writer reports what contradicts the pin.
     fn of_writer(bucket: &Bucket, options: &OpenOptions) -> Self;
@@ -40,10 +43,12 @@ impl Unguarded for Archive {
         Self::new(bucket, identities, None)
     }
 
+    fn in_bucket(config: &Config, bucket: Bucket) -> Self {
+        Self::with_config(config, bucket, &Identities::default())
+    }
+
     fn of_writer(bucket: &Bucket, options: &OpenOptions) -> Self {
-        let mut archive = Self::new(bucket.clone(), &Identities::default(), options.pin.clone());
-        archive.warnings = Warnings::Silent;
-        archive
+        Self::new(bucket.clone(), &Identities::default(), options.pin.clone()).silence()
     }
 
     fn expecting(&self, record: Option<Link>) -> Self {

@@ -20,7 +20,6 @@ use eyrie_archive::record::{Migrated, Opened};
 use eyrie_archive::replica::{self, Unusable};
 use eyrie_archive::{Catalog, Cause, Damage, Policy, Reading, RecordBody, names};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::archive::catalog::{self, OpenOptions, Writer, is_guest};
 use eyrie_repository::archive::running_backup::is_active;
@@ -106,7 +105,7 @@ impl Copier {
 
     /// The replica, with the pin of this configuration and without private keys.
     pub fn replica(&self, config: &Config) -> Archive {
-        Archive::in_bucket(config, self.replica.clone(), &Identities::default())
+        Archive::in_bucket(config, self.replica.clone())
     }
 
     /// The address of the replica.

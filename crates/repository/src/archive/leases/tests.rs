@@ -4,7 +4,6 @@ use eyrie_archive::record::{Opened, Source};
 use eyrie_archive::{Seq, names};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::crypto::Identities;
-use eyrie_object_storage::progress::Event;
 
 use super::*;
 use crate::Unguarded;
@@ -71,15 +70,26 @@ async fn a_hold_compares_the_catalog_with_the_pin_if_no_reading_did() {
     catalog::Writer::open(&bucket, &opened, &options).await.unwrap();
     std::fs::remove_file(folder.path().join(names::record(Seq(2)).as_str())).unwrap();
 
-    let events = Arc::new(Mutex::new(Vec::new()));
-    let received = events.clone();
-    let reporter = Reporter::new(move |event| lock(&events).push(event));
-    let archive = Archive::new(bucket, &Identities::default(), pin).reporting_to(reporter);
+    let archive = Archive::new(bucket, &Identities::default(), pin);
     for record in [None, archive.pinned()] {
         archive.expecting(record).read_catalog().await.unwrap();
     }
+    assert!(lock(&archive.reviewed).is_none());
+
     archive.hold(POINT).await;
-    assert!(matches!(lock(&received)[..], [Event::Warning(_)]), "{received:?}");
+    assert!(lock(&archive.reviewed).is_some());
+}
+
+#[tokio::test]
+async fn a_release_that_cancels_the_write_of_a_lease_lets_no_read_pass() {
+    let (_folder, bucket) = create_archive().await;
+    let archive = Archive::of(&bucket).holding_at_once();
+    let mut holding = Box::pin(archive.hold(POINT));
+    assert!(holding.as_mut().now_or_never().is_none());
+
+    archive.release_holds().await;
+    let _files = holding.await;
+    assert!(bucket.has_any(&name_of(POINT, "")).await.unwrap());
 }
 
 #[tokio::test]
