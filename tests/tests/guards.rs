@@ -35,6 +35,21 @@ fn a_drill_of_a_rolled_back_archive_fails_and_leaves_room_for_the_lost_records()
 }
 
 #[test]
+fn a_drill_fails_if_records_before_the_newest_are_lost() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    take_with(&milvus, 1)?;
+    take_with(&milvus, 2)?;
+    let records = files(&milvus.path("archive/catalog"))?;
+    for name in records.keys().rev().skip(1).take(3) {
+        fs::remove_file(milvus.path("archive/catalog").join(name))?;
+    }
+
+    let outcome = milvus.backup("drill")?;
+    ensure!(outcome.code == 1, "{outcome:?}");
+    Ok(())
+}
+
+#[test]
 fn readers_leave_no_lease() -> Result<()> {
     let milvus = SmallMilvus::start()?;
     let first = take_with(&milvus, 1)?;

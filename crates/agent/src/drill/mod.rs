@@ -20,12 +20,11 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{Catalog, EndBound, PointInTime, Reading, RestoreRequest, Revision, Scope};
+use eyrie_archive::{Catalog, Damage, EndBound, PointInTime, Reading, RestoreRequest, Revision, Scope};
 use eyrie_capture::maintenance::requests;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
 
-use eyrie_repository::archive::differs_from_pin;
 use eyrie_repository::config::Config;
 use eyrie_repository::findings::Warning;
 use eyrie_repository::scratch::Scratch;
@@ -114,7 +113,8 @@ pub async fn drill(archive: &Archive, request: &DrillRequest, reporter: &Reporte
     if let Err(problem) = ended {
         report.wrong.push(problem.to_string());
     }
-    if let Some(damage) = damage.iter().find(|damage| differs_from_pin(damage)) {
+    // the records before an unusable checkpoint have the same state
+    if let Some(damage) = damage.iter().find(|damage| !matches!(damage, Damage::Checkpoint { .. })) {
         report.wrong.push(format!("{damage}. Run `{}` for the next step", command!("verify")));
     }
     if report.full.is_none() {
@@ -344,11 +344,12 @@ impl Drill<'_> {
 /// unchanged.
 ///
 /// # Errors
-/// The archive can't be written.
+/// The archive can't be written, or its catalog is damaged.
 #[boxed]
 pub async fn record(archive: &Archive, report: &DrillReport) -> Result<()> {
     let records = report.records();
-    if records.is_empty() || archive.read_catalog().await?.catalog.replica().is_some() {
+    // a record could take the place of a lost one
+    if records.is_empty() || archive.read_catalog().await?.whole_but_checkpoints()?.replica().is_some() {
         return Ok(());
     }
     requests::record_without_pinning(archive, records).await
