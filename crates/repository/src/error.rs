@@ -125,9 +125,11 @@ impl ErrorKind {
             Self::ArchiveNewer => "use the newer version of eyrie",
             Self::CatalogDamaged => {
                 let advice = advice!(
-                    "run `{}` to see the damage. To continue despite the damage, pass --accept-damage; intact data \
-                     stays usable",
-                    command!("verify")
+                    "run `{}` to see the damage. To continue despite the damage, run `{}`; for a replica, run `{}` with \
+                     --accept-damage. Intact data stays usable",
+                    command!("verify"),
+                    command!("take --accept-damage"),
+                    command_name!("copy").to_owned()
                 );
                 return advice.into();
             }

@@ -7,7 +7,7 @@ use async_recursion::async_recursion as boxed;
 use eyrie_archive::catalog::HistoryFiles;
 use eyrie_archive::{Catalog, Damage, Link, Load, Reading, Record, Seq, Step, StoredPath, codec, names};
 use eyrie_object_storage::bucket::{Bucket, ByteRange, Entry};
-use eyrie_text::{advice, command, command_name};
+use eyrie_text::{advice, command};
 use futures::{StreamExt, TryStreamExt};
 
 use super::{listing, old_pin};
@@ -199,15 +199,6 @@ pub(in crate::archive) async fn read_newer(bucket: &Bucket, known: &Reading) -> 
 
 pub(super) fn unreadable(bucket: &Bucket, cause: &eyrie_archive::Error) -> Error {
     let error = Error::from(cause.clone()).context(format!("the archive in {bucket} cannot be used"));
-    if cause.kind == eyrie_archive::ErrorKind::CatalogDamaged {
-        return error.advise(advice!(
-            "run `{}` to see the damage. To continue despite the damage, run `{}`; for a replica, run `{}` with \
-             --accept-damage. Intact data stays usable",
-            command!("verify"),
-            command!("take --accept-damage"),
-            command_name!("copy").to_owned()
-        ));
-    }
     if error.kind == ErrorKind::NoArchive && bucket.is_earlier_state() {
         return error
             .advise("there was no archive at that time: pass a later time to --as-of, or check the archive's address");
