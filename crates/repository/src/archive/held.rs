@@ -277,7 +277,14 @@ impl HeldFiles {
         &self.bucket
     }
 
-    /// The same point in another view or copy of the archive.
+    /// The same point in another copy of the archive, which has its own catalog and pin.
+    pub(super) fn in_copy(&self, copy: &Archive) -> Self {
+        let mut archive = copy.clone();
+        archive.identities = self.identities.clone();
+        Self { archive, hold: self.hold.clone() }
+    }
+
+    /// The same point through another handle of the archive's bucket.
     pub(super) fn in_other(&self, bucket: Bucket) -> Self {
         let mut files = self.clone();
         files.archive.bucket = bucket;

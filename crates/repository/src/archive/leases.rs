@@ -4,7 +4,7 @@
 //! such reads renew this lease.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
@@ -33,10 +33,10 @@ static RELEASES: Mutex<Vec<JoinHandle<()>>> = Mutex::new(Vec::new());
 /// Shared by the tasks that are writing a lease. Each keeps the leases of its archive from being dropped.
 static WRITES: RwLock<()> = RwLock::const_new(());
 
-static LEASING: OnceLock<Leasing> = OnceLock::new();
+static LEASING: Mutex<Option<Leasing>> = Mutex::new(None);
 
-/// Which reads of a process may begin without a lease. The program chooses that for each command, which cannot change it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Which reads of a process may begin without a lease. The program chooses that for each command, which cannot relax it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Leasing {
     /// None: a [view](Archive::for_view) writes its lease first, too.
     Strict,
@@ -134,11 +134,12 @@ impl Archive {
     #[boxed]
     pub async fn hold_all(&self, points: &[(TimelineId, Revision)], reporter: &Reporter) {
         let leases: Vec<Leased> = points.iter().map(|point| Leased::Point(point.0, point.1)).collect();
-        lock(&self.leases.wanted).begin_execution(&leases);
+        lock(&self.leases.wanted).begin_execution();
 
         let mut written = self.leases.written.lock().await;
         // what failed while a plan was made may have passed
         written.refusal = written.add(self, &leases).await;
+        lock(&self.leases.wanted).note_written(&leases);
         if let Some(why) = &written.refusal
             && !written.is_refusal_reported
         {
@@ -213,11 +214,14 @@ impl Wanted {
         write
     }
 
-    /// Notes leases that the caller writes.
-    fn begin_execution(&mut self, leases: &[Leased]) {
+    fn begin_execution(&mut self) {
         self.is_executing = true;
         // the next read that needs this lease writes it, if the plan's reads have not
         self.leases.retain(|leased, lease| *leased != Leased::Everything || lease.write.is_some());
+    }
+
+    /// Notes leases that the caller has written.
+    fn note_written(&mut self, leases: &[Leased]) {
         for leased in leases {
             let new = || WantedLease { since: Instant::now(), files: KeptFiles::default(), write: None };
             self.leases.entry(*leased).or_insert_with(new);
@@ -286,13 +290,14 @@ impl LeaseTime {
 }
 
 impl Leasing {
-    /// Makes it that of this process. Only the first call counts, and the program makes that before it runs a command.
+    /// Makes it that of this process, unless a stricter one was applied. The program calls this before it runs a command.
     pub fn apply(self) {
-        let _ = LEASING.set(self);
+        let mut applied = lock(&LEASING);
+        *applied = Some(applied.unwrap_or(self).min(self));
     }
 
     pub(super) fn of_process() -> Self {
-        *LEASING.get_or_init(|| Self::LateForViews)
+        lock(&LEASING).unwrap_or(Self::LateForViews)
     }
 }
 

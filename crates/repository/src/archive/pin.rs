@@ -101,7 +101,7 @@ impl PinFile {
     ///
     /// # Errors
     /// The file can't be written.
-    pub fn keep(&self, catalog: &Catalog, accepted: bool) -> Result<()> {
+    pub(crate) fn keep(&self, catalog: &Catalog, accepted: bool) -> Result<()> {
         let pinned = Pinned { archive: catalog.archive().clone(), address: self.address.clone(), head: catalog.head() };
         if let (Ok(Some(old)), false) = (self.pinned(), accepted)
             && old.archive == pinned.archive

@@ -82,9 +82,7 @@ impl CurrentIndex {
         }
         if outcome.as_ref().is_err_and(is_unusable) {
             for copy in self.files.other_copies().await {
-                if let Ok(value) =
-                    read(self.files.in_other(copy.archive.bucket.clone()), copy.locate(&entry).await).await
-                {
+                if let Ok(value) = read(self.files.in_copy(&copy.archive), copy.locate(&entry).await).await {
                     self.taken_elsewhere.fetch_add(1, Ordering::Relaxed);
                     return (entry, Ok(value));
                 }

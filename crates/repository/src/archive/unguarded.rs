@@ -1,12 +1,13 @@
 //! The ways past the pin and the hold, for the crate that writes, repairs and deletes an archive's files.
 
-use eyrie_archive::Link;
+use eyrie_archive::{Catalog, Link};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 
 use super::Archive;
 use super::catalog::OpenOptions;
 use super::leases::LeaseTime;
+use crate::Result;
 use crate::config::Config;
 
 /// What only upkeep may do with an [`Archive`]. These methods are a trait's, because only a crate that can name a trait
@@ -34,6 +35,12 @@ pub trait Unguarded: Sized {
     #[must_use]
     fn holding_at_once(self) -> Self;
 
+    /// Moves its pin to the newest record of this catalog; back to an older one only if that is `accepted`.
+    ///
+    /// # Errors
+    /// The pin file can't be written.
+    fn move_pin(&self, catalog: &Catalog, accepted: bool) -> Result<()>;
+
     /// Its bucket.
     fn bucket(&self) -> &Bucket;
 }
@@ -58,6 +65,10 @@ impl Unguarded for Archive {
     fn holding_at_once(mut self) -> Self {
         self.lease_time = LeaseTime::AtOnce;
         self
+    }
+
+    fn move_pin(&self, catalog: &Catalog, accepted: bool) -> Result<()> {
+        self.pin.iter().try_for_each(|pin| pin.keep(catalog, accepted))
     }
 
     fn bucket(&self) -> &Bucket {

@@ -120,7 +120,7 @@ pub async fn write(archive: &Archive, plan: &CatalogPlan, reporter: &Reporter) -
         catalog.commit(record)?;
     }
     let options = &archive.writer_options();
-    options.pin.iter().try_for_each(|pin| pin.keep(&catalog, !plan.is_written))?;
+    archive.move_pin(&catalog, !plan.is_written)?;
 
     // last, since without the checkpoint it would describe an empty archive
     let first = catalog.draft_first_record()?;

@@ -93,6 +93,18 @@ async fn a_release_that_cancels_the_write_of_a_lease_lets_no_read_pass() {
 }
 
 #[tokio::test]
+async fn a_cancelled_execution_leaves_no_point_that_only_seems_held() {
+    let (_folder, bucket) = create_archive().await;
+    let (archive, reporter) = (Archive::of(&bucket).holding_at_once(), Reporter::none());
+    let busy = archive.leases.written.lock().await;
+    assert!(archive.hold_all(&[POINT], &reporter).now_or_never().is_none());
+    drop(busy);
+
+    let _files = archive.hold(POINT).await;
+    assert!(bucket.has_any(&name_of(POINT, "")).await.unwrap());
+}
+
+#[tokio::test]
 async fn fetched_rows_keep_their_point_held() {
     let (folder, bucket) = create_archive().await;
     let files = Archive::of(&bucket).holding_at_once().hold(POINT).await;
