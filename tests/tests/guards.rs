@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use eyrie_tests::files::files;
 use eyrie_tests::small_milvus::{PAUSE, SmallMilvus, log_name};
 use eyrie_tests::store::bounded;
@@ -46,6 +46,23 @@ fn a_drill_fails_if_records_before_the_newest_are_lost() -> Result<()> {
 
     let outcome = milvus.backup("drill")?;
     ensure!(outcome.code == 1, "{outcome:?}");
+    Ok(())
+}
+
+#[test]
+fn a_drill_with_an_older_pin_passes_once_a_lost_record_is_accepted() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    take_with(&milvus, 1)?;
+    let pin = fs::read_dir(milvus.path("state/eyrie/pins"))?.next().context("there is no pin")??.path();
+    let older = fs::read(&pin)?;
+    take_with(&milvus, 2)?;
+    let lost = files(&milvus.path("archive/catalog"))?.into_keys().next_back().context("there is no record")?;
+    take_with(&milvus, 3)?;
+    fs::remove_file(milvus.path("archive/catalog").join(lost))?;
+    milvus.backup_ok("take --accept-damage")?;
+
+    fs::write(pin, older)?;
+    milvus.backup_ok("drill")?;
     Ok(())
 }
 

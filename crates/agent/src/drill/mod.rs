@@ -22,6 +22,7 @@ use std::time::{Duration, Instant};
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::{Catalog, Damage, EndBound, PointInTime, Reading, RestoreRequest, Revision, Scope};
 use eyrie_capture::maintenance::requests;
+use eyrie_capture::maintenance::verify::accepted;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
 
@@ -101,6 +102,7 @@ impl DrillRequest {
 pub async fn drill(archive: &Archive, request: &DrillRequest, reporter: &Reporter) -> Result<DrillReport> {
     let (began, archive) = (Instant::now(), &archive.as_it_is());
     let Reading { catalog, damage, .. } = archive.read_catalog().await?;
+    let damage = accepted::leave_out(archive, &catalog, damage).await?;
     let scratch = Scratch::make(&request.scratch, "eyrie-drill-")?.with_cleaner();
 
     let drill = Drill { archive, request, reporter, catalog: &catalog, scratch: &scratch, began };

@@ -1,12 +1,14 @@
 //! Lost records that the user has accepted are no longer damage: nothing can repair them, and nothing needs them.
 
 use eyrie_archive::{Catalog, Damage, RecordBody, Seq};
-use eyrie_object_storage::bucket::Bucket;
-use eyrie_repository::Result;
 use eyrie_repository::archive::catalog::read_record;
+use eyrie_repository::{Archive, Result, Unguarded};
 
 /// The damage without those records. A writer notes them in its first record, and writes a checkpoint next.
-pub(super) async fn leave_out(bucket: &Bucket, catalog: &Catalog, mut damage: Vec<Damage>) -> Result<Vec<Damage>> {
+///
+/// # Errors
+/// The bucket failed.
+pub async fn leave_out(archive: &Archive, catalog: &Catalog, mut damage: Vec<Damage>) -> Result<Vec<Damage>> {
     // readers begin at the newest checkpoint that they can use
     if damage.iter().any(|one| matches!(one, Damage::Checkpoint { .. })) {
         return Ok(damage);
@@ -15,7 +17,7 @@ pub(super) async fn leave_out(bucket: &Bucket, catalog: &Catalog, mut damage: Ve
         if !damage.iter().filter_map(Damage::lost_range).any(|(_, to)| to < *checkpoint) {
             continue;
         }
-        let before = read_record(bucket, Seq(checkpoint.0.saturating_sub(1))).await?;
+        let before = read_record(archive.bucket(), Seq(checkpoint.0.saturating_sub(1))).await?;
         let Some(RecordBody::WriterTookOver(takeover)) = before.map(|record| record.what) else { continue };
 
         // the first record can be repaired

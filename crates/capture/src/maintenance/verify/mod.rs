@@ -8,7 +8,7 @@
 //! Read-only. Any credentials with read access suffice, and no private key is needed, since hashes are of the stored
 //! files. Files that can't be checked because a bucket does not respond are reported separately from damaged ones.
 
-mod accepted;
+pub mod accepted;
 mod check;
 mod findings;
 mod listing;
@@ -130,7 +130,7 @@ async fn verify_state(
     }
     add_dependent_revisions(bucket, &catalog, &seen, &mut plan).await?;
 
-    report.add_damage(&catalog, accepted::leave_out(bucket, &catalog, damage).await?);
+    report.add_damage(&catalog, accepted::leave_out(&archive, &catalog, damage).await?);
     report.add_files(&catalog, &plan, &seen);
     report.add_key_files(key_rings::find_damage(bucket, &catalog).await);
     report.took_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
