@@ -20,7 +20,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{Catalog, Damage, EndBound, PointInTime, Reading, RestoreRequest, Revision, Scope};
+use eyrie_archive::{Catalog, EndBound, PointInTime, Reading, RestoreRequest, Revision, Scope};
 use eyrie_capture::maintenance::requests;
 use eyrie_capture::maintenance::verify::accepted;
 use eyrie_object_storage::bucket::Bucket;
@@ -116,7 +116,7 @@ pub async fn drill(archive: &Archive, request: &DrillRequest, reporter: &Reporte
         report.wrong.push(problem.to_string());
     }
     // the records before an unusable checkpoint have the same state
-    if let Some(damage) = damage.iter().find(|damage| !matches!(damage, Damage::Checkpoint { .. })) {
+    if let Some(damage) = damage.iter().find(|damage| !damage.is_of_checkpoint()) {
         report.wrong.push(format!("{damage}. Run `{}` for the next step", command!("verify")));
     }
     if report.full.is_none() {

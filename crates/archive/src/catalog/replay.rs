@@ -105,7 +105,7 @@ impl Reading {
     /// # Errors
     /// [`ErrorKind::CatalogDamaged`].
     pub fn whole_but_checkpoints(mut self) -> Result<Catalog, Error> {
-        self.damage.retain(|damage| !matches!(damage, Damage::Checkpoint { .. }));
+        self.damage.retain(|damage| !damage.is_of_checkpoint());
         self.whole()
     }
 
@@ -200,6 +200,11 @@ fn describe_missing(from: Seq, to: Seq) -> String {
 }
 
 impl Damage {
+    /// Whether it is about a checkpoint, and not about a record.
+    pub fn is_of_checkpoint(&self) -> bool {
+        matches!(self, Self::Checkpoint { .. })
+    }
+
     /// The first and the last record, if their content is lost.
     pub fn lost_range(&self) -> Option<(Seq, Seq)> {
         match self {

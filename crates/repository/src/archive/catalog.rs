@@ -123,7 +123,7 @@ impl Writer {
         let accepted =
             reading.damage.iter().filter_map(Damage::lost_range).take(eyrie_archive::limits::NAMED_MAX).collect();
         // the records before an unusable checkpoint have the same state
-        let is_harmless = reading.damage.iter().all(|damage| matches!(damage, Damage::Checkpoint { .. }));
+        let is_harmless = reading.damage.iter().all(Damage::is_of_checkpoint);
         let catalog = if options.accept_damage && !is_harmless && !is_guest(&me) {
             reading.catalog.promoted_with_stranded_copies()
         } else if is_harmless || options.accept_damage {

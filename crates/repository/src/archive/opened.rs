@@ -76,7 +76,7 @@ impl Archive {
         Ok(archive.with_copies(config.replicas.iter().map(|replica| replica.archive.clone()).collect()))
     }
 
-    /// Another archive, such as a replica, with the pin folder and the temporary folder of a configuration.
+    /// The archive in any bucket, such as a replica, with the folders of a configuration and without private keys.
     ///
     /// # Errors
     /// The bucket's settings are invalid.

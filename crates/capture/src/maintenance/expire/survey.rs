@@ -3,7 +3,7 @@
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::retention::{self, ByUse, Kept, ObjectPlan, plan_objects};
-use eyrie_archive::{Catalog, Damage, Entry, Index, Policy, References, Seq, SourcePath, UnixMillis};
+use eyrie_archive::{Catalog, Entry, Index, Policy, References, Seq, SourcePath, UnixMillis};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::PagedSet;
 use eyrie_repository::archive::index::read_index;
@@ -48,7 +48,7 @@ impl Survey {
     pub async fn read(archive: &Archive, policy: Policy) -> Result<Self> {
         let (bucket, reading) = (archive.bucket(), archive.read_catalog().await?);
         // the records before an unusable checkpoint have the same state
-        if let Some(damage) = reading.damage.iter().find(|damage| !matches!(damage, Damage::Checkpoint { .. })) {
+        if let Some(damage) = reading.damage.iter().find(|damage| !damage.is_of_checkpoint()) {
             let cause = format!("retention has deleted nothing, because the catalog is damaged: {damage}");
             let error = Error::new(ErrorKind::CatalogDamaged, cause);
             return Err(error.advise(advice!("run `{}` to see the damage", command!("verify"))));

@@ -18,7 +18,7 @@ use eyrie_archive::holds::Label;
 use eyrie_archive::limits::RECORD_BYTES_MAX;
 use eyrie_archive::record::{Migrated, Opened};
 use eyrie_archive::replica::{self, Unusable};
-use eyrie_archive::{Catalog, Cause, Damage, Policy, Reading, RecordBody, names};
+use eyrie_archive::{Catalog, Cause, Policy, Reading, RecordBody, names};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::archive::catalog::{self, OpenOptions, Writer, is_guest};
@@ -237,7 +237,7 @@ impl Copier {
             None => self.origin.read_catalog().await?,
         };
 
-        let damage = reading.damage.iter().find(|damage| !matches!(damage, Damage::Checkpoint { .. }));
+        let damage = reading.damage.iter().find(|damage| !damage.is_of_checkpoint());
         let lost = || reading.catalog.lost_records().next().map(|seq| format!("catalog record {seq} is lost"));
         match damage.map(ToString::to_string).or_else(lost) {
             None => Ok(reading),

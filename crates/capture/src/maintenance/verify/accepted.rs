@@ -10,7 +10,7 @@ use eyrie_repository::{Archive, Result, Unguarded};
 /// The bucket failed.
 pub async fn leave_out(archive: &Archive, catalog: &Catalog, mut damage: Vec<Damage>) -> Result<Vec<Damage>> {
     // readers begin at the newest checkpoint that they can use
-    if damage.iter().any(|one| matches!(one, Damage::Checkpoint { .. })) {
+    if damage.iter().any(Damage::is_of_checkpoint) {
         return Ok(damage);
     }
     for (checkpoint, _) in catalog.checkpoints() {
