@@ -1,6 +1,7 @@
 //! The tests of `./scripts/test --all`: they need root or further programs, or take minutes.
 
 mod alerts;
+mod ci_script;
 mod cluster_faults;
 mod deploy;
 mod disaster;
