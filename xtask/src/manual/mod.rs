@@ -68,8 +68,8 @@ fn find_mdbook() -> Result<String> {
         // An interrupted installation may have left the folder.
         let _ = fs::remove_dir_all(&home);
         let package = format!("mdbook={MDBOOK_VERSION}");
-        let create = ["create", "-q", "-y", "--override-channels", "-c", "conda-forge", "-p", &home, &package];
-        shell::run("micromamba", &create, &[])
+        let script = shell::root().join("scripts/conda-install").display().to_string();
+        shell::run(&script, &[&home, &package], &[])
             .with_context(|| format!("put mdBook {MDBOOK_VERSION} on the PATH, or `micromamba` to fetch it"))?;
     }
     Ok(program)
