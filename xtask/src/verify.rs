@@ -39,6 +39,8 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
         &["clippy", "--workspace", "--all-targets", "--all-features", "--locked", "--", "-D", "warnings"],
         &[],
     )?;
+    // The README's first command builds only with the features that the program asks for itself.
+    shell::run("cargo", &["check", "--locked", "-p", "eyrie"], &[])?;
     shell::run("cargo", &["doc", "--workspace", "--no-deps", "--locked"], &[("RUSTDOCFLAGS", "-D warnings")])?;
     if tests {
         shell::run("cargo", &["nextest", "run", "--workspace", "--locked"], &[])?;
@@ -55,25 +57,51 @@ fn check_licenses_and_sources(with_advisories: bool) -> Result<()> {
     shell::run(&program, &args, &[])
 }
 
-/// A file of tests that `tests/main.rs` does not name would never run.
+/// A file of tests that its parent module does not name would never run.
 fn check_test_modules() -> Result<()> {
     for package in fs::read_dir(shell::root())?.chain(fs::read_dir(shell::root().join("crates"))?) {
         let dir = package?.path().join("tests");
-        check_modules_beside(&dir, "main.rs")?;
-        check_modules_beside(&dir.join("heavy"), "mod.rs")?;
+        check_modules_in(&dir, &dir.join("main.rs"))?;
     }
     Ok(())
 }
 
-fn check_modules_beside(dir: &Path, parent: &str) -> Result<()> {
-    let Ok(text) = fs::read_to_string(dir.join(parent)) else { return Ok(()) };
+/// Checks that the file `parent`, if it exists, names each module in `dir`, and that each of them names its own.
+fn check_modules_in(dir: &Path, parent: &Path) -> Result<()> {
+    let Ok(text) = fs::read_to_string(parent) else { return Ok(()) };
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
         let is_module = path.extension().is_some_and(|extension| extension == "rs") || path.join("mod.rs").exists();
-        let line = format!("mod {};", path.file_stem().unwrap_or_default().display());
-        let is_named =
-            path.ends_with(parent) || text.lines().any(|other| other.trim_start_matches("pub(crate) ") == line);
-        ensure!(!is_module || is_named, "{} is not compiled: add `{line}` to {parent} beside it", path.display());
+        let name = path.file_stem().unwrap_or_default().display();
+        let line = format!("mod {name};");
+        let is_named = path == parent || text.lines().any(|other| other.trim_start_matches("pub(crate) ") == line);
+        let holds_tests = path.is_dir() || fs::read_to_string(&path).is_ok_and(|text| text.contains("test]"));
+        let advice = format!("add `{line}` to {}", parent.display());
+        ensure!(!is_module || !holds_tests || is_named, "{} is not compiled: {advice}", path.display());
+
+        if path.is_dir() {
+            check_modules_in(&path, &path.join("mod.rs"))?;
+            check_modules_in(&path, &path.with_extension("rs"))?;
+        }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unnamed_file_of_tests_is_found_in_a_subfolder() -> Result<()> {
+        let dir = tempfile::tempdir()?;
+        let check = || check_modules_in(dir.path(), &dir.path().join("main.rs"));
+        fs::create_dir(dir.path().join("rows"))?;
+        fs::write(dir.path().join("main.rs"), "mod rows;\n")?;
+        fs::write(dir.path().join("rows.rs"), "")?;
+        fs::write(dir.path().join("rows/undo.rs"), "#[test]\nfn undoes() {}\n")?;
+        assert!(check().is_err_and(|error| error.to_string().contains("add `mod undo;`")));
+
+        fs::write(dir.path().join("rows.rs"), "mod undo;\n")?;
+        check()
+    }
 }
