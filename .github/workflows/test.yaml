@@ -34,5 +34,8 @@ jobs:
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup toolchain install stable --component clippy,rustfmt
-      - run: ./scripts/test --all
+      # One tier after the other, so that a test which needs more than its tier has fails.
+      - run: ./scripts/test --quick
+      - run: ./scripts/test
+      - run: ./scripts/test --heavy
       - run: cargo xtask verify --no-tests --advisories

@@ -57,8 +57,8 @@ fn the_services_run_with_the_rights_of_their_units() -> Verdict {
 
 #[test]
 fn the_workflows_pass_their_linter() -> Verdict {
-    let workflows = ["manual", "milvus", "release", "test"]
-        .map(|name| source_dir().join(format!("../.github/workflows/{name}.yaml")));
+    let entries = std::fs::read_dir(source_dir().join("../.github/workflows"))?;
+    let workflows = entries.map(|entry| Ok(entry?.path())).collect::<std::io::Result<Vec<_>>>()?;
     said(Command::new(peers::actionlint()?).args(workflows))?;
     Ok(())
 }
