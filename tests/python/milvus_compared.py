@@ -13,6 +13,7 @@ from typing import Any, Iterable
 from pymilvus import Collection, CollectionSchema, DataType, FieldSchema, connections
 
 DIM = 8
+random.seed(1)
 
 
 def create(name: str, **options: Any) -> Collection:

@@ -81,7 +81,8 @@ fn a_repair_that_a_crash_of_the_leader_interrupts_still_clears_the_alarm() -> Ve
 
     // After the alarm is committed, the removal is in the leader's log and nothing behind it.
     let committed = leader.status()?.raft_index;
-    wait_until(REBUILT_LIMIT, || leader.status().is_ok_and(|status| status.raft_index > committed));
+    let has_committed = || leader.status().is_ok_and(|status| status.raft_index > committed);
+    assert!(wait_until(REBUILT_LIMIT, has_committed), "the alarm was not committed");
     std::thread::sleep(Duration::from_millis(300));
     three.members[0].kill9()?;
     machine.slow_sync(Duration::ZERO)?;
