@@ -80,15 +80,19 @@ impl Product {
         fs::create_dir_all(&home)?;
         let lock = File::create(home.join("lock"))?;
         lock.lock()?;
+        let project = self.describe_project();
         if jars.is_dir() {
-            return Ok(jars);
+            if fs::read_to_string(home.join("pom.xml")).is_ok_and(|fetched| fetched == project) {
+                return Ok(jars);
+            }
+            fs::remove_dir_all(&jars)?;
         }
 
         // The further repositories that Pulsar names have nothing that is needed.
         let empty = format!("<url>file://{}/empty</url>", home.display());
         let mirror = format!("<mirror><id>none</id><mirrorOf>*,!central</mirrorOf>{empty}</mirror>");
         fs::write(home.join("settings.xml"), format!("<settings><mirrors>{mirror}</mirrors></settings>"))?;
-        fs::write(home.join("pom.xml"), self.describe_project())?;
+        fs::write(home.join("pom.xml"), project)?;
         let mut maven = Command::new("mvn");
         maven.args(["-q", "-B", "-s", "settings.xml", "dependency:copy-dependencies"]);
         maven.args(["-DincludeScope=runtime", "-DoutputDirectory=part"]).current_dir(&home).stdin(Stdio::null());

@@ -85,7 +85,7 @@ pub(super) fn npm_install(dir: &Path, packages: &[&str]) -> Result<()> {
 pub(super) fn once(tier: Tier, name: &str, pins: &[&str], make: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
     tier.require(name)?;
     let home = peers_dir()?.join(name);
-    if is_made_from(&home, pins) {
+    if is_current(&home, pins) {
         return Ok(home);
     }
 
@@ -94,13 +94,14 @@ pub(super) fn once(tier: Tier, name: &str, pins: &[&str], make: impl FnOnce(&Pat
     Ok(home)
 }
 
-fn is_made_from(home: &Path, pins: &[&str]) -> bool {
-    std::fs::read_to_string(home.join(PINS_FILE)).is_ok_and(|text| text == pins.join("\n"))
+/// Whether the peer in `home` is used as it is. A folder without pins may be somebody's own build, and is never replaced.
+pub(super) fn is_current(home: &Path, pins: &[&str]) -> bool {
+    std::fs::read_to_string(home.join(PINS_FILE)).map_or_else(|_| home.is_dir(), |text| text == pins.join("\n"))
 }
 
 /// Replaces a peer that is missing or has other pins. The caller holds the peer's lock.
 fn renew(home: &Path, pins: &[&str], make: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
-    if is_made_from(home, pins) {
+    if is_current(home, pins) {
         return Ok(());
     }
 
@@ -110,10 +111,12 @@ fn renew(home: &Path, pins: &[&str], make: impl FnOnce(&Path) -> Result<()>) -> 
     make(&part)?;
     std::fs::write(part.join(PINS_FILE), pins.join("\n"))?;
 
-    if home.exists() {
-        // First, so that a half-removed peer does not count as made.
-        let _ = std::fs::remove_file(home.join(PINS_FILE));
-        std::fs::remove_dir_all(home)?;
+    if home.is_dir() {
+        // Under another name, so that a half-removed peer is never used.
+        let outdated = home.with_added_extension("outdated");
+        let _ = std::fs::remove_dir_all(&outdated);
+        std::fs::rename(home, &outdated)?;
+        std::fs::remove_dir_all(outdated)?;
     }
     Ok(std::fs::rename(&part, home)?)
 }
@@ -164,10 +167,22 @@ mod tests {
         assert_eq!(read_program()?, "first");
 
         assert!(renew(&home, &["client==2"], |_| bail!("no network")).is_err());
-        assert!(!is_made_from(&home, &["client==2"]));
+        assert!(!is_current(&home, &["client==2"]));
 
         renew(&home, &["client==2"], write_program("second"))?;
         assert_eq!(read_program()?, "second");
+        Ok(())
+    }
+
+    #[test]
+    fn a_folder_that_was_made_by_hand_is_kept() -> Result<()> {
+        let dir = tempfile::tempdir()?;
+        let home = dir.path().join("server");
+        std::fs::create_dir(&home)?;
+        write_program("own build")(&home)?;
+
+        renew(&home, &["server==1"], write_program("fetched"))?;
+        assert_eq!(std::fs::read_to_string(home.join("program"))?, "own build");
         Ok(())
     }
 }

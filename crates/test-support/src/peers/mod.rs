@@ -12,7 +12,9 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 pub use self::earlier_release::unpack_source_of_0_1;
-use self::install::{conda_install, conda_program, find_on_path, lock, npm_install, once, run, run_go, script, venv};
+use self::install::{
+    conda_install, conda_program, find_on_path, is_current, lock, npm_install, once, run, run_go, script, venv,
+};
 pub use self::prefetch::fetch_for_tier;
 use crate::folders::{peers_dir, tests_dir};
 use crate::object_servers;
@@ -181,7 +183,7 @@ pub fn minio() -> Result<PathBuf> {
     if let Some(program) = std::env::var_os("EYRIE_MINIO").map(PathBuf::from).or_else(|| find_on_path("minio")) {
         return Ok(program);
     }
-    if !peers_dir()?.join("minio").is_dir() && find_on_path("micromamba").is_none() {
+    if !is_current(&peers_dir()?.join("minio"), &[MINIO_PACKAGE]) && find_on_path("micromamba").is_none() {
         let build = |dir: &Path| run_go(dir, &["install", MINIO_MODULE]);
         return Ok(once(Tier::Standard, "minio-from-source", &[MINIO_MODULE], build)?.join("minio"));
     }
