@@ -11,6 +11,7 @@ mod manual;
 mod peers;
 mod shell;
 mod sources;
+mod test_modules;
 mod verify;
 
 use std::process::ExitCode;
