@@ -1,12 +1,13 @@
 //! Starts the agent as a process of this machine.
 
+use std::cell::RefCell;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 
 use eyrie_text::shell_word;
 
@@ -26,6 +27,8 @@ pub struct HostSite {
     folder: AgentFolder,
     milvus: Milvus,
     layout: Layout,
+    /// The agent that this process has started.
+    started: RefCell<Option<Child>>,
 }
 
 impl HostSite {
@@ -74,12 +77,20 @@ impl HostSite {
             return Err(Error::unsupported(cause)
                 .advise("write the absolute path into Milvus's configuration, or pass the absolute path with --set"));
         }
-        Ok(Self { program, folder, milvus, layout })
+        Ok(Self { program, folder, milvus, layout, started: RefCell::new(None) })
+    }
+
+    /// The ID of the agent's process. Linux shows no command line for a process that has only just started, so
+    /// [`find_agent`] can miss a new agent.
+    fn find_process(&self) -> Option<u32> {
+        let mut started = self.started.borrow_mut();
+        let own = started.as_mut().and_then(|agent| matches!(agent.try_wait(), Ok(None)).then(|| agent.id()));
+        own.or_else(|| find_agent(&self.layout.config))
     }
 
     /// Ends an agent that `init` or the user has started. One of systemd would be started again at any time.
     fn stop_agent(&self) -> Result<()> {
-        let Some(id) = find_agent(&self.layout.config) else { return Ok(()) };
+        let Some(id) = self.find_process() else { return Ok(()) };
         let group = std::fs::read_to_string(format!("/proc/{id}/cgroup")).unwrap_or_default();
         let is_service = group.lines().any(|line| line.ends_with(".service") && line.contains("eyrie"));
         if is_service || Tool::new("sh").run(&["-c", "kill \"$0\"", &id.to_string()]).is_err() {
@@ -88,8 +99,7 @@ impl HostSite {
             )));
         }
         wait_until(AGENT_STOP_LIMIT, || {
-            Ok(find_agent(&self.layout.config)
-                .map_or(Ok(()), |id| Err(format!("the agent, process {id}, has not exited"))))
+            Ok(self.find_process().map_or(Ok(()), |id| Err(format!("the agent, process {id}, has not exited"))))
         })
     }
 }
@@ -104,8 +114,7 @@ impl Site for HostSite {
     }
 
     fn describe(&self) -> Vec<String> {
-        let process =
-            find_agent(&self.layout.config).map(|id| format!("is the process {id}, and ")).unwrap_or_default();
+        let process = self.find_process().map(|id| format!("is the process {id}, and ")).unwrap_or_default();
         let unit = shell_word(self.folder.unit().as_os_str().as_bytes());
         let config = shell_word(self.layout.config.as_os_str().as_bytes());
         vec![
@@ -124,7 +133,7 @@ impl Site for HostSite {
     }
 
     fn state(&self) -> Result<AgentState> {
-        Ok(match find_agent(&self.layout.config) {
+        Ok(match self.find_process() {
             Some(_) => AgentState::Running,
             None if self.layout.config.exists() => AgentState::Stopped,
             None => AgentState::Absent,
@@ -145,7 +154,7 @@ impl Site for HostSite {
     }
 
     fn start(&self) -> Result<()> {
-        if find_agent(&self.layout.config).is_some() {
+        if self.find_process().is_some() {
             return Ok(());
         }
         let path = self.folder.0.join(LOG);
@@ -156,7 +165,9 @@ impl Site for HostSite {
         command.args(["agent", "--config"]).arg(&self.layout.config).arg("--standby").current_dir(&self.folder.0);
         // in a group of its own, Ctrl-C and a closed terminal do not reach it
         command.stdin(Stdio::null()).stdout(open()?).stderr(open()?).process_group(0);
-        command.spawn().map(drop).map_err(|error| folder::failed("start", &self.program, error))
+        let agent = command.spawn().map_err(|error| folder::failed("start", &self.program, error))?;
+        self.started.replace(Some(agent));
+        Ok(())
     }
 
     fn eyrie(&self) -> Tool {
@@ -201,6 +212,31 @@ mod tests {
     use std::io::Read;
 
     use super::*;
+
+    fn wait_for(what: &str, is_reached: impl Fn() -> bool) {
+        wait_until(AGENT_STOP_LIMIT, || Ok(is_reached().then_some(()).ok_or_else(|| what.to_owned()))).unwrap();
+    }
+
+    #[test]
+    fn a_new_agent_counts_as_running_before_its_command_line_is_visible() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = dir.path().join("milvus.yaml");
+        std::fs::write(&config, "mq: {type: kafka}\nkafka: {brokerList: 127.0.0.1}").unwrap();
+        let mut site = HostSite::find(&config, "sh".into(), &Choices::default()).unwrap();
+        site.folder = AgentFolder(dir.path().to_owned());
+        site.layout.config = site.folder.config();
+        std::fs::write(&site.layout.config, "").unwrap();
+        // `sh agent` runs this script, which hides its arguments, and ends when its file is removed
+        let script = dir.path().join("agent");
+        std::fs::write(&script, "exec sh -c 'echo hidden; while [ -e agent ]; do sleep 0.05; done'").unwrap();
+
+        site.start().unwrap();
+        wait_for("the script has not started", || site.log() == "hidden");
+        assert_eq!(site.state().unwrap(), AgentState::Running);
+
+        std::fs::remove_file(script).unwrap();
+        wait_for("the agent still counts as running", || site.state().unwrap() == AgentState::Stopped);
+    }
 
     #[test]
     fn an_agent_is_found_however_it_names_its_configuration() {
