@@ -1,11 +1,13 @@
 //! Apache Kafka and Apache Pulsar, from their Maven artifacts, on 127.0.0.1.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{Error, Result};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::folders::peers_dir;
+use anyhow::{Context, ensure};
+
+use crate::peers::once;
 use crate::tiers::Tier;
 
 const KAFKA_VERSION: &str = "4.1.2";
@@ -68,42 +70,13 @@ impl Product {
     }
 
     /// The folder with its jars, which Maven fills once.
-    pub fn fetch(self) -> Result<PathBuf> {
+    pub fn fetch(self) -> anyhow::Result<PathBuf> {
         let name = match self {
             Self::Kafka => format!("kafka-{KAFKA_VERSION}"),
             Self::Pulsar => format!("pulsar-{PULSAR_VERSION}"),
         };
-        Tier::All.require(&name)?;
-
-        let home = peers_dir()?.join(name);
-        let jars = home.join("jars");
-        fs::create_dir_all(&home)?;
-        let lock = File::create(home.join("lock"))?;
-        lock.lock()?;
         let project = self.describe_project();
-        if jars.is_dir() {
-            if fs::read_to_string(home.join("pom.xml")).is_ok_and(|fetched| fetched == project) {
-                return Ok(jars);
-            }
-            fs::remove_dir_all(&jars)?;
-        }
-
-        // The further repositories that Pulsar names have nothing that is needed.
-        let empty = format!("<url>file://{}/empty</url>", home.display());
-        let mirror = format!("<mirror><id>none</id><mirrorOf>*,!central</mirrorOf>{empty}</mirror>");
-        fs::write(home.join("settings.xml"), format!("<settings><mirrors>{mirror}</mirrors></settings>"))?;
-        fs::write(home.join("pom.xml"), project)?;
-        let mut maven = Command::new("mvn");
-        maven.args(["-q", "-B", "-s", "settings.xml", "dependency:copy-dependencies"]);
-        maven.args(["-DincludeScope=runtime", "-DoutputDirectory=part"]).current_dir(&home).stdin(Stdio::null());
-
-        let output =
-            maven.output().map_err(|error| Error::other(format!("the brokers need Maven and Java 17: {error}")))?;
-        if !output.status.success() {
-            return Err(Error::other(format!("{maven:?}: {}", String::from_utf8_lossy(&output.stdout))));
-        }
-        fs::rename(home.join("part"), &jars)?;
-        Ok(jars)
+        Ok(once(Tier::All, &name, &[&project], |dir| fetch_jars(dir, &project))?.join("jars"))
     }
 
     fn describe_project(self) -> String {
@@ -229,7 +202,7 @@ impl Broker {
 
     /// The beginning of a command that runs one of its classes.
     pub fn java_command(&self) -> Result<String> {
-        let jars = self.product.fetch()?;
+        let jars = self.product.fetch().map_err(|error| Error::other(format!("{error:#}")))?;
         let (jars, dir) = (jars.display(), self.dir.display());
         let (_, logger, version) = LOGGER;
         let files = format!("-Djdk.net.hosts.file='{dir}/hosts' -Djava.io.tmpdir='{dir}'");
@@ -293,6 +266,23 @@ pub fn create_certificate(dir: &Path, name: &str) -> Result<[String; 2]> {
 /// Splits at white space.
 pub fn split_settings(settings: &str) -> Vec<String> {
     settings.split_whitespace().map(str::to_owned).collect()
+}
+
+/// Fills `dir/jars` with the dependencies of a Maven project.
+fn fetch_jars(dir: &Path, project: &str) -> anyhow::Result<()> {
+    // The further repositories that Pulsar names have nothing that is needed.
+    let empty = format!("<url>file://{}/empty</url>", dir.display());
+    let mirror = format!("<mirror><id>none</id><mirrorOf>*,!central</mirrorOf>{empty}</mirror>");
+    fs::write(dir.join("settings.xml"), format!("<settings><mirrors>{mirror}</mirrors></settings>"))?;
+    fs::write(dir.join("pom.xml"), project)?;
+
+    let mut maven = Command::new("mvn");
+    maven.args(["-q", "-B", "-s", "settings.xml", "dependency:copy-dependencies"]);
+    maven.args(["-DincludeScope=runtime", "-DoutputDirectory=jars"]).current_dir(dir).stdin(Stdio::null());
+    let output = maven.output().context("the brokers need Maven and Java 17")?;
+    // Maven writes its errors to standard output.
+    ensure!(output.status.success(), "{maven:?}: {}", String::from_utf8_lossy(&output.stdout));
+    Ok(())
 }
 
 fn read_log(dir: &Path) -> String {

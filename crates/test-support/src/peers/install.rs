@@ -82,7 +82,7 @@ pub(super) fn npm_install(dir: &Path, packages: &[&str]) -> Result<()> {
 }
 
 /// Makes `target/peers/<name>` with `make`, unless it was made from the same `pins` already.
-pub(super) fn once(tier: Tier, name: &str, pins: &[&str], make: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
+pub(crate) fn once(tier: Tier, name: &str, pins: &[&str], make: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
     tier.require(name)?;
     let home = peers_dir()?.join(name);
     if is_current(&home, pins) {

@@ -12,8 +12,9 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 pub use self::earlier_release::unpack_source_of_0_1;
+pub(crate) use self::install::once;
 use self::install::{
-    conda_install, conda_program, find_on_path, is_current, lock, npm_install, once, run, run_go, script, venv,
+    conda_install, conda_program, find_on_path, is_current, lock, npm_install, run, run_go, script, venv,
 };
 pub use self::prefetch::fetch_for_tier;
 use crate::folders::{peers_dir, tests_dir};
