@@ -81,6 +81,7 @@ const AGENT_ORDER: &[&[&str]] = &[
         "alarm_watch",
         "alarms",
         "backlog",
+        "backup_id",
         "bucket",
         "clock",
         "connections",

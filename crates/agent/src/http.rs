@@ -19,6 +19,7 @@ pub(crate) struct Pages {
     pub(crate) status: Arc<Status>,
     /// The configuration file, quoted for a shell.
     pub(crate) config_word: String,
+    pub(crate) backup_id: String,
 }
 
 pub(crate) fn router(pages: Pages) -> Router {
@@ -63,6 +64,7 @@ async fn ready(State(pages): State<Pages>) -> (StatusCode, &'static str) {
 async fn status(State(pages): State<Pages>) -> Response {
     let state = pages.status.now();
     let mut response = serde_json::to_value(&state).unwrap_or_default();
+    response["backup_id"] = pages.backup_id.into();
     response["lag_ms"] = state.lag_ms(Now::read()).into();
     if let Ok(Value::Object(health)) = serde_json::to_value(pages.status.health()) {
         health.into_iter().for_each(|(name, value)| response[name] = value);

@@ -21,6 +21,7 @@
 mod alarm_watch;
 pub mod alarms;
 mod backlog;
+mod backup_id;
 mod bucket;
 mod clock;
 mod connections;
@@ -47,6 +48,7 @@ mod supervisor;
 pub mod time_left;
 
 pub use self::backlog::describe_backlog;
+pub use self::backup_id::identify_backup;
 pub use self::bucket::BucketDamage;
 pub use self::connections::serve_http;
 pub use self::control::{CancelError, JobControl, Jobs, LogLine, RunningJob};

@@ -26,6 +26,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 
 use crate::alarms::Phase;
+use crate::backup_id::identify_backup;
 use crate::clock::Now;
 use crate::connections::serve_http;
 use crate::control::JobControl;
@@ -131,7 +132,8 @@ impl Agent {
     async fn run_until(self, ready: Box<dyn Fn() + Send + Sync>, reporter: Reporter, stopped: Stopped) -> Result<()> {
         let Self { config, config_word, options, archive, listener, history, handle: agent } = self;
         replicas::start(&config, &agent.status, &reporter, &stopped)?;
-        let pages = Pages { status: agent.status.clone(), config_word: config_word.clone() };
+        let backup_id = identify_backup(&config);
+        let pages = Pages { status: agent.status.clone(), config_word: config_word.clone(), backup_id };
         let server = tokio::spawn(serve_http(listener, http::router(pages)));
 
         let reporter = observing(reporter, agent.clone(), ready);

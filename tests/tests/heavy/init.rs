@@ -9,7 +9,7 @@ use eyrie_test_support::{assert_says, says};
 use eyrie_tests::binaries::Program;
 use eyrie_tests::milvus::{Milvus, Storage};
 use eyrie_tests::place::{Place, wait_until};
-use eyrie_tests::store::bounded;
+use eyrie_tests::store::{Setup, Store, bounded};
 use rustix::process::{Pid, Signal, kill_process};
 
 const LIMIT: Duration = Duration::from_secs(240);
@@ -134,6 +134,49 @@ fn a_pulsar_that_cannot_be_read_is_left_out_until_a_setting_is_stated() -> Resul
 
     keep_edits_and_overrides(&machine)?;
     follow_stored_queue(&machine)
+}
+
+#[test]
+fn the_agent_of_another_milvus_at_the_same_address_is_no_protection() -> Result<()> {
+    let (place, dir) = (Place::apart()?, tempfile::tempdir()?);
+    let store = Setup { place: place.clone(), ..Setup::new(&Program::under_test()?, dir.path())? }.start()?;
+    let (first, second) =
+        (create_empty_milvus(&store, &place, "first")?, create_empty_milvus(&store, &place, "second")?);
+    let init = format!("{INIT} --no-queue --continue-archive");
+
+    // The archive of the first Milvus is recent enough to pass `check` and the drill.
+    assert_says!(first.backup(&init, 0)?, "milvus_is_protected");
+    end_agent(&first)?;
+    assert_says!(second.backup(&init, 0)?, "milvus_is_protected");
+    let printed = first.backup(&init, 1)?;
+    ensure!(!says!(printed, "milvus_is_protected"), "{printed}");
+    assert_says!(printed, "set_another_address");
+
+    let file = first.path("eyrie-backup/eyrie.yaml");
+    std::fs::write(&file, std::fs::read_to_string(&file)?.replace("127.0.0.1:9180", "127.0.0.1:9181"))?;
+    assert_says!(first.backup(&init, 0)?, "milvus_is_protected");
+
+    // The agent keeps running at the address that it had at its start.
+    std::fs::write(&file, std::fs::read_to_string(&file)?.replace("127.0.0.1:9181", "127.0.0.1:9180"))?;
+    assert_says!(first.backup(&init, 1)?, "other_agent_responds");
+    Ok(())
+}
+
+/// The files and the key that a Milvus without collections leaves.
+fn create_empty_milvus(store: &Store, place: &Place, root: &str) -> Result<Machine> {
+    let machine = Machine { place: place.clone(), dir: tempfile::tempdir()? };
+    let objects = machine.path("milvus/objects");
+    std::fs::create_dir_all(&objects)?;
+    std::fs::create_dir_all(machine.path("milvus/configs"))?;
+
+    let settings = format!(
+        "etcd: {{endpoints: '{}', rootPath: {root}}}\ncommon: {{storageType: local}}\nlocalStorage: {{path: {}}}\n",
+        store.endpoint(),
+        objects.display()
+    );
+    std::fs::write(machine.path("milvus/configs/milvus.yaml"), settings)?;
+    store.etcdctl_ok(&["put", &format!("{root}/meta/session/id"), "1"])?;
+    Ok(machine)
 }
 
 /// The files still name Pulsar, as after a switch of the queue in Milvus 2.6.14 or later.

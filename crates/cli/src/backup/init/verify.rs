@@ -27,6 +27,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 const SOURCE_ALARM: &str = "cluster_critical";
 
 const NOT_PROTECTED: &str = "The agent is installed, but MILVUS IS NOT PROTECTED YET";
+const OTHER_AGENT: &str = "the agent that responds at `agent.listen` has another source or archive than eyrie.yaml";
 
 pub(super) struct Outcome {
     pub(super) headline: &'static str,
@@ -61,7 +62,7 @@ impl Copying {
 
 /// An earlier drill counts only for an agent that was running already, and not for one that `is_new`.
 pub(super) fn verify(site: &dyn Site, files: &AgentFiles, is_new: bool) -> Result<Outcome> {
-    let (status, verdict) = wait_for_point(site, files)?;
+    let (status, verdict) = wait_for_point(site, files, is_new)?;
     line(&indent("Backup", &verdict));
 
     let has_key = files.secrets.contains_key(IDENTITY);
@@ -71,7 +72,7 @@ pub(super) fn verify(site: &dyn Site, files: &AgentFiles, is_new: bool) -> Resul
         status
     } else if has_key {
         drill(site, status["has_for_init"] == true && !is_verbose())?;
-        wait_for_drill_result(site, files)?
+        wait_for_drill_result(site, files, is_new)?
     } else {
         status
     };
@@ -110,17 +111,20 @@ fn warn_of_clear_data(status: &Value) -> Option<String> {
 }
 
 /// Returns the agent's status, and the output of `check`.
-fn wait_for_point(site: &dyn Site, files: &AgentFiles) -> Result<(Value, String)> {
+fn wait_for_point(site: &dyn Site, files: &AgentFiles, is_new: bool) -> Result<(Value, String)> {
     let (mut progress_at, mut copying, mut shown) = (Instant::now(), Copying::default(), String::new());
     let (mut alarm_at, mut shown_at): (Option<Instant>, Option<Instant>) = (None, None);
     loop {
         let mut status = Value::Null;
         let pending = match site.state()? {
             AgentState::Running => match inside::status(site, files) {
-                Ok(read) => {
+                Ok(read) if !is_of_other_agent(&read, is_new) => {
                     status = read;
                     find_pending(&status)
                 }
+                // the new agent will exit, and its log will name the address
+                Ok(_) if is_new => Some(OTHER_AGENT.to_owned()),
+                Ok(_) => return Err(describe_other_agent()),
                 Err(_) => Some("no response from the agent yet".to_owned()),
             },
             AgentState::Starting(why) => Some(why),
@@ -163,6 +167,19 @@ fn wait_for_point(site: &dyn Site, files: &AgentFiles) -> Result<(Value, String)
         }
         std::thread::sleep(POLL);
     }
+}
+
+/// The agent of another Milvus can have the address. An agent of an earlier release has no ID; it cannot be the new one.
+fn is_of_other_agent(status: &Value, is_new: bool) -> bool {
+    let (found, expected) = (&status["backup_id"], &status["expected_backup_id"]);
+    expected.is_string() && found != expected && (found.is_string() || is_new)
+}
+
+fn describe_other_agent() -> Error {
+    Error::new(ErrorKind::Failed, OTHER_AGENT).safe(NOT_PROTECTED).advise(
+        "if that agent belongs to another Milvus, set another address in `agent.listen`. Then run the same command \
+         with --replace",
+    )
 }
 
 /// Runs `check`. It also passes while the backup only waits for Milvus: after a restore, the agent starts first.
@@ -238,10 +255,13 @@ fn drill(site: &dyn Site, is_brief: bool) -> Result<()> {
 }
 
 /// The agent reads the result from the archive, and only then ends the alarm of an earlier drill.
-fn wait_for_drill_result(site: &dyn Site, files: &AgentFiles) -> Result<Value> {
+fn wait_for_drill_result(site: &dyn Site, files: &AgentFiles, is_new: bool) -> Result<Value> {
     let deadline = Instant::now() + ALARM_LIMIT;
     loop {
         let status = inside::status(site, files)?;
+        if is_of_other_agent(&status, is_new) {
+            return Err(describe_other_agent());
+        }
         let is_sound = status["healthy"] == true || is_only_the_source_critical(&status);
         if (status["last_drill"]["ok"] == true && is_sound) || Instant::now() > deadline {
             return Ok(status);
@@ -286,6 +306,18 @@ mod tests {
         for command in ["check", "drill"] {
             assert!(crate::backup::Arguments::try_parse_from(["backup", command, FOR_INIT]).is_ok(), "{command}");
         }
+    }
+
+    #[test]
+    fn a_status_without_an_id_counts_only_for_an_earlier_release() {
+        let is_other = |found: Option<&str>, expected: Option<&str>| {
+            let status = json!({"backup_id": found, "expected_backup_id": expected});
+            [false, true].map(|is_new| is_of_other_agent(&status, is_new))
+        };
+        assert_eq!(is_other(Some("own"), Some("own")), [false, false]);
+        assert_eq!(is_other(Some("other"), Some("own")), [true, true]);
+        assert_eq!(is_other(None, Some("own")), [false, true], "the program was upgraded");
+        assert_eq!(is_other(None, None), [false, false], "the image is of an earlier release");
     }
 
     #[test]
