@@ -72,8 +72,8 @@ impl Product {
     /// The folder with its jars, which Maven fills once.
     pub fn fetch(self) -> anyhow::Result<PathBuf> {
         let name = match self {
-            Self::Kafka => format!("kafka-{KAFKA_VERSION}"),
-            Self::Pulsar => format!("pulsar-{PULSAR_VERSION}"),
+            Self::Kafka => format!("apache-kafka-{KAFKA_VERSION}"),
+            Self::Pulsar => format!("apache-pulsar-{PULSAR_VERSION}"),
         };
         let project = self.describe_project();
         Ok(once(Tier::All, &name, &[&project], |dir| fetch_jars(dir, &project))?.join("jars"))
