@@ -13,19 +13,25 @@ const HELPERS: &str = "common";
 /// Checks the folder `tests` of each package.
 pub(crate) fn check() -> Result<()> {
     for package in fs::read_dir(shell::root())?.chain(fs::read_dir(shell::root().join("crates"))?) {
-        let dir = package?.path().join("tests");
-        if dir.is_dir() {
-            check_folder(&dir, true)?;
-        }
+        check_package(&package?.path())?;
     }
     Ok(())
 }
 
-/// In a package's top folder without a `main.rs`, each file is a program of its own.
-fn check_folder(dir: &Path, is_top: bool) -> Result<()> {
+fn check_package(package: &Path) -> Result<()> {
+    let dir = package.join("tests");
+    if !dir.is_dir() {
+        return Ok(());
+    }
+    let manifest = fs::read_to_string(package.join("Cargo.toml")).unwrap_or_default();
+    check_folder(&dir, !manifest.contains("autotests = false"))
+}
+
+/// In a folder that Cargo searches and that has no `main.rs`, each file is a program of its own.
+fn check_folder(dir: &Path, is_searched: bool) -> Result<()> {
     let parents = [dir.join("main.rs"), dir.join("mod.rs"), dir.with_extension("rs")];
     let text = parents.iter().find_map(|parent| fs::read_to_string(parent).ok());
-    let has_programs = is_top && text.is_none();
+    let has_programs = is_searched && text.is_none();
     let text = text.unwrap_or_default();
 
     for entry in fs::read_dir(dir)? {
@@ -50,6 +56,18 @@ fn check_folder(dir: &Path, is_top: bool) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_is_a_program_only_if_cargo_searches_for_tests() -> Result<()> {
+        let package = tempfile::tempdir()?;
+        fs::create_dir(package.path().join("tests"))?;
+        fs::write(package.path().join("tests/undo.rs"), "")?;
+        check_package(package.path())?;
+
+        fs::write(package.path().join("Cargo.toml"), "[package]\nautotests = false\n")?;
+        assert!(check_package(package.path()).is_err_and(|error| error.to_string().contains("undo.rs")));
+        Ok(())
+    }
 
     #[test]
     fn an_unnamed_file_is_found_in_a_subfolder() -> Result<()> {
