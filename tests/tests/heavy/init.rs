@@ -1,7 +1,9 @@
 //! `eyrie backup init --from`, for a real Milvus with an embedded etcd and local storage.
 
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -159,6 +161,35 @@ fn the_agent_of_another_milvus_at_the_same_address_is_no_protection() -> Result<
     // The agent keeps running at the address that it had at its start.
     std::fs::write(&file, std::fs::read_to_string(&file)?.replace("127.0.0.1:9181", "127.0.0.1:9180"))?;
     assert_says!(first.backup(&init, 1)?, "other_agent_responds");
+
+    let status = place.get("http://127.0.0.1:9181/status").context("the agent does not respond")?;
+    end_agent(&first)?;
+    end_agent(&second)?;
+    imitate_agent_that_exits(&first, status.replace("backup_id", "unknown"))?;
+    assert_says!(first.backup(&init, 1)?, "agent_has_stopped");
+    Ok(())
+}
+
+/// Starts a process that looks like the machine's agent. The process exits as soon as the port 9180 is asked for the
+/// `status`, which stands for that of another agent, of an earlier release.
+fn imitate_agent_that_exits(machine: &Machine, status: String) -> Result<()> {
+    let listener = machine
+        .place
+        .runtime()?
+        .block_on(async { tokio::spawn(async { TcpListener::bind("127.0.0.1:9180") }).await })??;
+    let mut shell = Command::new("sh");
+    shell.args(["-c", "echo; read line", "eyrie", "agent", "--config", "eyrie.yaml"]);
+    shell.current_dir(machine.path("eyrie-backup")).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut process = shell.spawn()?;
+    process.stdout.take().context("no output")?.read_exact(&mut [0])?;
+
+    std::thread::spawn(move || -> Result<()> {
+        let (mut connection, _) = listener.accept()?;
+        BufReader::new(&connection).lines().find(|line| line.as_ref().map_or(true, String::is_empty));
+        // closes its input
+        process.wait()?;
+        Ok(write!(connection, "HTTP/1.0 200 OK\r\n\r\n{status}")?)
+    });
     Ok(())
 }
 

@@ -80,14 +80,6 @@ impl HostSite {
         Ok(Self { program, folder, milvus, layout, started: RefCell::new(None) })
     }
 
-    /// The ID of the agent's process. Linux shows no command line for a process that has only just started, so
-    /// [`find_agent`] can miss a new agent.
-    fn find_process(&self) -> Option<u32> {
-        let mut started = self.started.borrow_mut();
-        let own = started.as_mut().and_then(|agent| matches!(agent.try_wait(), Ok(None)).then(|| agent.id()));
-        own.or_else(|| find_agent(&self.layout.config))
-    }
-
     /// Ends an agent that `init` or the user has started. One of systemd would be started again at any time.
     fn stop_agent(&self) -> Result<()> {
         let Some(id) = self.find_process() else { return Ok(()) };
@@ -138,6 +130,13 @@ impl Site for HostSite {
             None if self.layout.config.exists() => AgentState::Stopped,
             None => AgentState::Absent,
         })
+    }
+
+    fn find_process(&self) -> Option<u32> {
+        // Linux shows no command line for a process that has only just started, so `find_agent` can miss a new agent.
+        let mut started = self.started.borrow_mut();
+        let own = started.as_mut().and_then(|agent| matches!(agent.try_wait(), Ok(None)).then(|| agent.id()));
+        own.or_else(|| find_agent(&self.layout.config))
     }
 
     fn run_temporary(&self, args: &[&str], stdin: &[u8]) -> Result<Output> {

@@ -124,6 +124,11 @@ pub trait Site {
     /// The platform does not respond.
     fn state(&self) -> Result<AgentState>;
 
+    /// The ID of the agent's process, if the agent runs without a container.
+    fn find_process(&self) -> Option<u32> {
+        None
+    }
+
     /// Runs `eyrie` with the network, volumes and user that the agent would have, but without its files.
     ///
     /// # Errors

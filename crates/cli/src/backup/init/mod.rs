@@ -32,6 +32,7 @@ use self::inside::Step;
 pub(super) use self::keys::KEY_FILE;
 use self::keys::KeyFlags;
 use self::prepare::Prepared;
+use self::verify::Start;
 use super::{DONE, Exit, FAILED, failed, refused};
 use crate::output::{file_content, line};
 
@@ -171,11 +172,13 @@ impl Init {
             return Ok(FAILED);
         }
         self.copy_with_workers(site.as_ref()).map_err(|error| error.safe(INCOMPLETE))?;
+        // `start` leaves a running process as it is
+        let start = Start { is_new: plan.starts && site.find_process().is_none(), needs_drill: plan.starts };
         if plan.starts {
             site.start().map_err(|error| error.safe(INCOMPLETE))?;
         }
 
-        let outcome = verify::verify(site.as_ref(), files, plan.starts)?;
+        let outcome = verify::verify(site.as_ref(), files, start)?;
         store_record()?;
         let is_protected = report::conclude(prepared, &outcome, &self.rehearse(prepared));
         report::describe_agent(prepared);

@@ -27,7 +27,17 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 const SOURCE_ALARM: &str = "cluster_critical";
 
 const NOT_PROTECTED: &str = "The agent is installed, but MILVUS IS NOT PROTECTED YET";
+const STOPPED: &str = "the agent has stopped";
 const OTHER_AGENT: &str = "the agent that responds at `agent.listen` has another source or archive than eyrie.yaml";
+
+/// How the agent came to run.
+#[derive(Clone, Copy)]
+pub(super) struct Start {
+    /// This command has started the agent.
+    pub(super) is_new: bool,
+    /// An earlier drill does not count, since the agent or the archive has changed.
+    pub(super) needs_drill: bool,
+}
 
 pub(super) struct Outcome {
     pub(super) headline: &'static str,
@@ -60,22 +70,27 @@ impl Copying {
     }
 }
 
-/// An earlier drill counts only for an agent that was running already, and not for one that `is_new`.
-pub(super) fn verify(site: &dyn Site, files: &AgentFiles, is_new: bool) -> Result<Outcome> {
-    let (status, verdict) = wait_for_point(site, files, is_new)?;
+pub(super) fn verify(site: &dyn Site, files: &AgentFiles, start: Start) -> Result<Outcome> {
+    let process = site.find_process();
+    let (status, verdict) = wait_for_point(site, files, start.is_new)?;
     line(&indent("Backup", &verdict));
 
     let has_key = files.secrets.contains_key(IDENTITY);
-    let was_tested = !is_new && status["last_drill"]["ok"] == true;
+    let was_tested = !start.needs_drill && status["last_drill"]["ok"] == true;
     let status = if was_tested {
         line("Drill     the last test restore succeeded");
         status
     } else if has_key {
         drill(site, status["has_for_init"] == true && !is_verbose())?;
-        wait_for_drill_result(site, files, is_new)?
+        wait_for_drill_result(site, files, start.is_new)?
     } else {
         status
     };
+
+    // An agent that is restarted and exits each time seems to run, and a status without an ID can be another agent's.
+    if site.state()? != AgentState::Running || site.find_process() != process {
+        return Err(unprotected(site, STOPPED));
+    }
 
     let mut warnings = alarms(&status);
     if !has_key {
@@ -129,7 +144,7 @@ fn wait_for_point(site: &dyn Site, files: &AgentFiles, is_new: bool) -> Result<(
             },
             AgentState::Starting(why) => Some(why),
             AgentState::Failing(why) => return Err(unprotected(site, &format!("the agent is not running: {why}"))),
-            AgentState::Absent | AgentState::Stopped => return Err(unprotected(site, "the agent has stopped")),
+            AgentState::Absent | AgentState::Stopped => return Err(unprotected(site, STOPPED)),
         };
         if critical_states(&status).any(|state| state == "source_emptied") {
             return Err(Error::new(ErrorKind::Failed, alarms(&status).join("; "))
@@ -177,8 +192,8 @@ fn is_of_other_agent(status: &Value, is_new: bool) -> bool {
 
 fn describe_other_agent() -> Error {
     Error::new(ErrorKind::Failed, OTHER_AGENT).safe(NOT_PROTECTED).advise(
-        "if that agent belongs to another Milvus, set another address in `agent.listen`. Then run the same command \
-         with --replace",
+        "run the same command with --replace, which restarts this Milvus's agent with the current eyrie.yaml. If \
+         the agent of another Milvus has that address, first set another address in `agent.listen`",
     )
 }
 
