@@ -7,23 +7,41 @@ use eyrie_milvus::binlog::{self, Parquet, Values};
 use eyrie_milvus::salvage::{self, PrimaryKey};
 use futures::TryStreamExt;
 
-use super::{Deleted, FakeMilvus};
+use super::{Collection, Deleted, FakeMilvus};
 
 impl FakeMilvus {
+    /// Changes the target of an import, unless the target was dropped. An import of a command that has failed can still
+    /// run when a test drops the collection, or creates another one with the same name.
+    fn change_target(&self, target: &Collection, change: impl FnOnce(&mut Collection)) {
+        let mut state = self.state.lock().unwrap();
+        if let Some(collection) = state.collections.values_mut().find(|collection| collection.id == target.id) {
+            change(collection);
+        }
+    }
+
+    /// Counts the rows of a completed import.
+    pub(super) fn add_imported(&self, target: &Collection, rows: &[(PrimaryKey, u64)]) {
+        self.change_target(target, |collection| {
+            collection.rows += rows.len() as i64;
+            collection.came.extend_from_slice(rows);
+        });
+    }
+
     /// Stores the binlogs of a folder as a new segment.
-    pub(super) async fn store(&self, name: &str, partition: &str, folder: &str, rows: i64) {
-        let found = self.find(name).ok().filter(|_| self.state.lock().unwrap().stores);
-        let Some(collection) = found else { return };
-        let partition = collection.partitions.iter().find(|(known, _)| known == partition).unwrap().1;
+    pub(super) async fn store(&self, target: &Collection, partition: &str, folder: &str, rows: i64) {
+        if !self.state.lock().unwrap().stores {
+            return;
+        }
+        let partition = target.partitions.iter().find(|(known, _)| known == partition).unwrap().1;
         let segment_id = self.id();
         let folder = folder.strip_prefix("files/").unwrap();
         let entries: Vec<_> = self.bucket.list(folder).try_collect().await.unwrap();
         for entry in entries {
             let rest = entry.key.strip_prefix(folder).unwrap();
-            let key = format!("insert_log/{}/{partition}/{segment_id}/{rest}", collection.id);
+            let key = format!("insert_log/{}/{partition}/{segment_id}/{rest}", target.id);
             self.bucket.put(&key, self.bucket.read(&entry.key).await.unwrap()).await.unwrap();
         }
-        let (collection_id, partition_id) = (collection.id, partition);
+        let (collection_id, partition_id) = (target.id, partition);
         let info = pb::PersistentSegmentInfo {
             segment_id,
             collection_id,
@@ -32,7 +50,7 @@ impl FakeMilvus {
             state: 4,
             ..Default::default()
         };
-        self.state.lock().unwrap().collections.get_mut(name).unwrap().segments.push(info);
+        self.change_target(target, |collection| collection.segments.push(info));
     }
 
     /// The insert and delta folders of the segments that one entry of an import names, since Milvus 2.4. It takes every

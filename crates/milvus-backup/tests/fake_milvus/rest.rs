@@ -123,6 +123,10 @@ async fn create(State(fake_milvus): State<FakeMilvus>, body: String) -> String {
     }
     fake_milvus.state.lock().unwrap().asked.push(asked.clone());
     assert_eq!(asked.options["backup"], "true", "the stand-in imports only binlogs with rows");
+    let target = match fake_milvus.find(&text("collectionName")) {
+        Ok(target) => target,
+        Err(status) => return json!({ "code": status.code, "message": status.reason }).to_string(),
+    };
 
     let mut segments = Vec::new();
     for paths in &asked.files {
@@ -137,21 +141,20 @@ async fn create(State(fake_milvus): State<FakeMilvus>, body: String) -> String {
     for folders in &segments {
         match fake_milvus.import_now(folders, Deleted::Before).await {
             Ok(rows) => {
-                fake_milvus.store(&text("collectionName"), &asked.partition, &folders[0], rows.len() as i64).await;
+                fake_milvus.store(&target, &asked.partition, &folders[0], rows.len() as i64).await;
                 came.extend(rows);
             }
             Err(why) => failed = Some(why),
         }
     }
 
+    if failed.is_none() {
+        fake_milvus.add_imported(&target, &came);
+    }
+
     let task = fake_milvus.id();
     let mut state = fake_milvus.state.lock().unwrap();
     let rows = came.len() as i64;
-    if failed.is_none() {
-        let collection = state.collections.get_mut(&text("collectionName")).unwrap();
-        collection.rows += rows;
-        collection.came.extend(came);
-    }
     if !commits_itself {
         state.uncommitted.push(task);
     }

@@ -265,20 +265,15 @@ impl MilvusService for FakeMilvus {
     async fn import(&self, request: Request<pb::ImportRequest>) -> Answer<pb::ImportResponse> {
         self.meet().await?;
         let request = request.into_inner();
+        let target = found!(self, &request.collection_name, ImportResponse);
         let imported = self.import_now(&request.files, Deleted::All).await;
         if let Ok(rows) = &imported {
-            let rows = rows.len() as i64;
-            self.store(&request.collection_name, &request.partition_name, &request.files[0], rows).await;
+            self.store(&target, &request.partition_name, &request.files[0], rows.len() as i64).await;
+            self.add_imported(&target, rows);
         }
+
         let task = self.id();
-        {
-            let mut state = self.state.lock().unwrap();
-            if let (Ok(rows), Some(collection)) = (&imported, state.collections.get_mut(&request.collection_name)) {
-                collection.rows += rows.len() as i64;
-                collection.came.extend(rows.iter().cloned());
-            }
-            state.imports.insert(task, imported.map(|rows| rows.len() as i64));
-        }
+        self.state.lock().unwrap().imports.insert(task, imported.map(|rows| rows.len() as i64));
         self.meet_again().await;
         Ok(Response::new(pb::ImportResponse { status: Some(ok()), tasks: vec![task] }))
     }
