@@ -295,10 +295,24 @@ async fn archived_files_that_a_new_release_has_moved_are_restored_to_their_new_p
     std::fs::remove_file(local.path("milvus").join(INSERT_LOG)).unwrap();
     local.write(&moved, "rows");
     local.etcd.put("by-dev/meta/session/version", "3.0.3").await;
+    let (job, target) = (local.take_backup().await, local.path("target"));
 
-    local.restore(&local.take_backup().await).await;
+    local.restore(&job).await;
+    assert_eq!(list_logs(&target).await, [moved.as_str(), INSERT_LOG, STATS_LOG]);
 
-    assert_eq!(list_logs(&local.path("target")).await, [moved.as_str(), INSERT_LOG, STATS_LOG]);
+    // as after a restore that was interrupted between the two copies
+    std::fs::remove_file(target.join(INSERT_LOG)).unwrap();
+    let bucket = Bucket::open(&describe_folder(&target)).unwrap();
+    let at = Some(ObjectRoot::folder(&target.display().to_string()));
+    let request = Request {
+        metadata: Some(MetadataTarget::Snapshot(local.path("again.db"))),
+        objects: ObjectMode::Restore(ObjectsTarget { bucket, at, from: None, into_existing: true }),
+        changes: Some(Changes::default()),
+        ..verbatim(local.dir.path())
+    };
+    let prepared = prepare(&job.archive, request, &Reporter::none()).await.unwrap();
+    prepared.run(&Reporter::none()).await.unwrap();
+    assert_eq!(list_logs(&target).await, [moved.as_str(), INSERT_LOG, STATS_LOG]);
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! Makes sure that the restored Milvus looks for its objects where they are put.
 
 use eyrie_archive::Entry;
-use eyrie_milvus::local_storage::{NestedFiles, subfolder_of};
+use eyrie_milvus::local_storage::{NestedFiles, may_be_nested, subfolder_of};
 use eyrie_milvus::{Catalog, Layout, ObjectRoot};
 use eyrie_object_storage::bucket::BucketUrl;
 use eyrie_repository::milvus_bucket::elsewhere::INSERT_LOGS;
@@ -34,6 +34,8 @@ impl Planner<'_> {
         let folder = folder.to_string_lossy().into_owned();
         let known = self.find_subfolder(&folder, &catalog, archived);
         let Some(nesting) = Nesting::find(&to.bucket, layout, &catalog, known.clone()) else {
+            // A file with two names in the archive gets both, so its copy in the subfolder must not stand for the other.
+            let known = known.filter(|subfolder| !(request.restores_objects() && archived.has_second_names(subfolder)));
             return ObjectsTarget { bucket: with_nested_files(&to.bucket, known), ..to.clone() };
         };
         let mut at = to.at.clone();
@@ -93,6 +95,12 @@ impl ArchivedObjects<'_> {
             logs.any(|entry| self.is_of_revision(&entry))
         };
         above.find(has_rows).map_or(first, ObjectRoot::bucket)
+    }
+
+    /// Whether this subfolder has files of the revision under the names of objects.
+    fn has_second_names(&self, subfolder: &str) -> bool {
+        let is_nested = |entry: &Entry| entry.source.as_str().strip_prefix(subfolder).is_some_and(may_be_nested);
+        self.index.below(subfolder).any(|entry| is_nested(&entry) && self.is_of_revision(&entry))
     }
 
     /// The subfolder in which the backup has found all nested insert logs.
