@@ -14,10 +14,11 @@ use futures::StreamExt;
 use crate::common;
 use crate::common::{Etcd, Segment, backup, must_be_recoverable, start_source, take};
 
-/// Parallel runs: each has its own archive, and mostly waits between retries.
-const AT_ONCE: usize = 48;
+/// Parallel runs: each has its own archive, and waits between retries. They share one task, so the work of all others
+/// counts towards the time limit of a call to etcd. For the same reason, their connections have threads of their own.
+const AT_ONCE: usize = 8;
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn the_next_run_converges() {
     let segment = Segment::recorded();
     assert!(segment.keys.len() >= 3 && segment.objects.len() >= 3, "{:?}", segment.objects);
@@ -71,7 +72,7 @@ async fn passing_faults_change_nothing() {
 
 /// Whatever fault the archive's bucket returns for any call, the run succeeds or reports an error, and the next one
 /// completes it.
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn any_fault_at_any_call_is_survived_or_reported() {
     let segment = Segment::recorded();
     let (etcd, milvus, revision) = start_source(&segment).await;
