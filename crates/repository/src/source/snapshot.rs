@@ -222,11 +222,18 @@ impl SpillFile {
         // the database contains all secrets of the cluster
         let file = options.read(true).write(true).create_new(true).mode(0o600).open(&path);
         let file = file.map_err(|cause| failed("create", path.display(), cause))?;
-        file.try_lock().map_err(|cause| failed("lock", path.display(), cause))?;
+        Self::protect(file, path)
+    }
 
+    /// Until now, another process can take the new file for a leftover, and lock or remove it.
+    fn protect(file: File, path: PathBuf) -> Result<Self> {
         let link = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
-        let link = if link.exists() && std::fs::remove_file(&path).is_ok() { link } else { path.clone() };
-        Ok(Self { file, path, link })
+        if link.exists() && (std::fs::remove_file(&path).is_ok() || !path.exists()) {
+            return Ok(Self { file, path, link });
+        }
+
+        file.lock().map_err(|cause| failed("lock", path.display(), cause))?;
+        Ok(Self { file, link: path.clone(), path })
     }
 
     fn write(&mut self, bytes: &[u8]) -> Result<()> {
@@ -336,6 +343,24 @@ mod tests {
         // truncated at a valid length
         assert!(check(&[&bytes[..544]]).is_err());
         assert!(check(&[]).is_err());
+    }
+
+    #[test]
+    fn a_new_file_that_another_process_takes_for_a_leftover_stays_usable() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("eyrie-full-1-1.db");
+        for is_removed in [false, true] {
+            let file = File::create(&path).unwrap();
+            let cleaner = File::open(&path).unwrap();
+            cleaner.try_lock().unwrap();
+            if is_removed {
+                std::fs::remove_file(&path).unwrap();
+            }
+
+            let mut spill = SpillFile::protect(file, path.clone()).unwrap();
+            spill.write(b"keys").unwrap();
+            assert_eq!(std::fs::read(&spill.link).unwrap(), b"keys");
+        }
     }
 
     #[test]
