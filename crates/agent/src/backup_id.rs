@@ -23,6 +23,11 @@ mod tests {
                           archive: {url: s3://backups, endpoint: 'http://minio'}\n";
 
     #[test]
+    fn every_release_calculates_the_same_id() {
+        assert_eq!(identify_backup(&Config::parse(CONFIG).unwrap()), "c9576191b942a255");
+    }
+
+    #[test]
     fn only_the_addresses_change_the_id() {
         let identify = |text: &str| identify_backup(&Config::parse(text).unwrap());
         assert_eq!(identify(&format!("{CONFIG}append-only: true")), identify(CONFIG));

@@ -303,13 +303,10 @@ async fn archived_files_that_a_new_release_has_moved_are_restored_to_their_new_p
     // as after a restore that was interrupted between the two copies
     std::fs::remove_file(target.join(INSERT_LOG)).unwrap();
     let bucket = Bucket::open(&describe_folder(&target)).unwrap();
-    let at = Some(ObjectRoot::folder(&target.display().to_string()));
-    let request = Request {
-        metadata: Some(MetadataTarget::Snapshot(local.path("again.db"))),
-        objects: ObjectMode::Restore(ObjectsTarget { bucket, at, from: None, into_existing: true }),
-        changes: Some(Changes::default()),
-        ..verbatim(local.dir.path())
-    };
+    let mut request = local.request_restore(bucket, ObjectRoot::folder(&target.display().to_string()));
+    request.metadata = Some(MetadataTarget::Snapshot(local.path("again.db")));
+    let ObjectMode::Restore(objects) = &mut request.objects else { unreachable!() };
+    objects.into_existing = true;
     let prepared = prepare(&job.archive, request, &Reporter::none()).await.unwrap();
     prepared.run(&Reporter::none()).await.unwrap();
     assert_eq!(list_logs(&target).await, [moved.as_str(), INSERT_LOG, STATS_LOG]);
