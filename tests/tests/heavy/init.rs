@@ -3,7 +3,8 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -165,32 +166,51 @@ fn the_agent_of_another_milvus_at_the_same_address_is_no_protection() -> Result<
     let status = place.get("http://127.0.0.1:9181/status").context("the agent does not respond")?;
     end_agent(&first)?;
     end_agent(&second)?;
-    imitate_agent_that_exits(&first, status.replace("backup_id", "unknown"))?;
-    assert_says!(first.backup(&init, 1)?, "agent_has_stopped");
+    for is_restarted in [false, true] {
+        let imitation = imitate_agent_that_exits(&first, status.replace("backup_id", "unknown"), is_restarted)?;
+        let printed = first.backup(&init, 1)?;
+        if let Some(mut successor) = imitation.join().expect("the imitation has panicked")? {
+            successor.wait()?;
+            assert_says!(printed, "agent_has_restarted");
+        } else {
+            assert_says!(printed, "agent_has_stopped");
+        }
+    }
     Ok(())
 }
 
 /// Starts a process that looks like the machine's agent. The process exits as soon as the port 9180 is asked for the
-/// `status`, which stands for that of another agent, of an earlier release.
-fn imitate_agent_that_exits(machine: &Machine, status: String) -> Result<()> {
+/// `status`, which stands for that of another agent, of an earlier release. The thread returns the restarted process.
+fn imitate_agent_that_exits(
+    machine: &Machine,
+    status: String,
+    is_restarted: bool,
+) -> Result<JoinHandle<Result<Option<Child>>>> {
     let listener = machine
         .place
         .runtime()?
         .block_on(async { tokio::spawn(async { TcpListener::bind("127.0.0.1:9180") }).await })??;
-    let mut shell = Command::new("sh");
-    shell.args(["-c", "echo; read line", "eyrie", "agent", "--config", "eyrie.yaml"]);
-    shell.current_dir(machine.path("eyrie-backup")).stdin(Stdio::piped()).stdout(Stdio::piped());
-    let mut process = shell.spawn()?;
-    process.stdout.take().context("no output")?.read_exact(&mut [0])?;
+    let folder = machine.path("eyrie-backup");
+    let mut process = start_imitation(&folder)?;
 
-    std::thread::spawn(move || -> Result<()> {
+    Ok(std::thread::spawn(move || {
         let (mut connection, _) = listener.accept()?;
         BufReader::new(&connection).lines().find(|line| line.as_ref().map_or(true, String::is_empty));
-        // closes its input
         process.wait()?;
-        Ok(write!(connection, "HTTP/1.0 200 OK\r\n\r\n{status}")?)
-    });
-    Ok(())
+        let successor = is_restarted.then(|| start_imitation(&folder)).transpose()?;
+        write!(connection, "HTTP/1.0 200 OK\r\n\r\n{status}")?;
+        Ok(successor)
+    }))
+}
+
+/// Starts a process with the command line of an agent. The process runs until `wait` closes its input.
+fn start_imitation(folder: &Path) -> Result<Child> {
+    let mut shell = Command::new("sh");
+    shell.args(["-c", "echo; read line", "eyrie", "agent", "--config", "eyrie.yaml"]);
+    shell.current_dir(folder).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut process = shell.spawn()?;
+    process.stdout.take().context("no output")?.read_exact(&mut [0])?;
+    Ok(process)
 }
 
 /// The files and the key that a Milvus without collections leaves.

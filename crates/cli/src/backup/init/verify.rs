@@ -87,9 +87,12 @@ pub(super) fn verify(site: &dyn Site, files: &AgentFiles, start: Start) -> Resul
         status
     };
 
-    // An agent that is restarted and exits each time seems to run, and a status without an ID can be another agent's.
-    if site.state()? != AgentState::Running || site.find_process() != process {
+    if site.state()? != AgentState::Running {
         return Err(unprotected(site, STOPPED));
+    }
+    // An agent that is restarted and exits each time seems to run, and a status without an ID can be another agent's.
+    if site.find_process() != process {
+        return Err(unprotected(site, "the agent has restarted while it was checked"));
     }
 
     let mut warnings = alarms(&status);
