@@ -149,6 +149,20 @@ impl Local {
         settings.essential.into_iter().find(|(name, _)| name == "localStorage.path").unwrap().1
     }
 
+    /// Restores into the folder `target`, which has files already, and returns the report.
+    async fn restore_into_existing(&self, job: &BackupJob) -> String {
+        let target = self.path("target");
+        let bucket = Bucket::open(&describe_folder(&target)).unwrap();
+        let mut request = self.request_restore(bucket, ObjectRoot::folder(&target.display().to_string()));
+        request.metadata = Some(MetadataTarget::Snapshot(self.path("again.db")));
+        let ObjectMode::Restore(objects) = &mut request.objects else { unreachable!() };
+        objects.from = Some(ObjectRoot::folder(&self.path("milvus").display().to_string()));
+        objects.into_existing = true;
+
+        let prepared = prepare(&job.archive, request, &Reporter::none()).await.unwrap();
+        prepared.run(&Reporter::none()).await.unwrap().to_string()
+    }
+
     fn request_restore(&self, bucket: Bucket, at: ObjectRoot) -> Request {
         Request {
             metadata: Some(MetadataTarget::Snapshot(self.path("restored.db"))),
@@ -302,14 +316,39 @@ async fn archived_files_that_a_new_release_has_moved_are_restored_to_their_new_p
 
     // as after a restore that was interrupted between the two copies
     std::fs::remove_file(target.join(INSERT_LOG)).unwrap();
-    let bucket = Bucket::open(&describe_folder(&target)).unwrap();
-    let mut request = local.request_restore(bucket, ObjectRoot::folder(&target.display().to_string()));
-    request.metadata = Some(MetadataTarget::Snapshot(local.path("again.db")));
-    let ObjectMode::Restore(objects) = &mut request.objects else { unreachable!() };
-    objects.into_existing = true;
-    let prepared = prepare(&job.archive, request, &Reporter::none()).await.unwrap();
-    prepared.run(&Reporter::none()).await.unwrap();
+    let done = local.restore_into_existing(&job).await;
     assert_eq!(list_logs(&target).await, [moved.as_str(), INSERT_LOG, STATS_LOG]);
+    assert_says!(done, "copies_can_prevent_the_start", "/a");
+}
+
+#[tokio::test]
+async fn a_rollback_after_an_upgrade_leaves_no_file_in_both_places() {
+    let mut local = Local::start("3.0.0").await;
+    local.add_segment_with_rows_at(&format!("data/milvus/{INSERT_LOG}")).await;
+    let (job, target) = (local.take_backup().await, local.path("target"));
+    std::fs::create_dir(&target).unwrap();
+    std::fs::write(target.join(MIGRATION_LOCK), "").unwrap();
+
+    let done = local.restore_into_existing(&job).await;
+
+    assert_eq!(list_logs(&target).await, [INSERT_LOG, STATS_LOG]);
+    assert_says!(done, "start_the_later_release");
+}
+
+#[tokio::test]
+async fn a_file_in_both_places_leaves_the_check_incomplete() {
+    for (release, verdict) in [("3.0.2", BucketVerdict::Incomplete), ("2.6.20", BucketVerdict::Intact)] {
+        let mut local = Local::start(release).await;
+        local.add_segment_with_rows_at(INSERT_LOG).await;
+        local.write(MIGRATION_LOCK, "");
+        local.write(&format!("{DEFAULT_SUBFOLDER}{OLD_LOG}"), "Milvus moves this file up");
+        let config = local.take_backup().await.config;
+        assert_eq!(live::check_configured(&config).await.unwrap().verdict, BucketVerdict::Intact);
+
+        local.write(&format!("{DEFAULT_SUBFOLDER}{INSERT_LOG}"), "rows");
+
+        assert_eq!(live::check_configured(&config).await.unwrap().verdict, verdict, "{release}");
+    }
 }
 
 #[tokio::test]

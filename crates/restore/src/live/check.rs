@@ -118,6 +118,9 @@ async fn add_placement(report: &mut BucketReport, view: &LocalView, archived: Op
     if let Some(doubt) = &view.doubt {
         report.add_unchecked(doubt.clone());
     }
+    if let Some(duplicate) = view.describe_duplicate().await? {
+        report.add_unchecked(duplicate);
+    }
     Ok(())
 }
 

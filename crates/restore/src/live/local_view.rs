@@ -10,6 +10,7 @@ use eyrie_repository::milvus_bucket::MilvusBucket;
 use eyrie_repository::milvus_bucket::elsewhere::INSERT_LOGS;
 use eyrie_repository::milvus_bucket::local_storage::Nesting;
 use eyrie_text::{command, printable};
+use futures::TryStreamExt;
 use serde::Serialize;
 
 use super::archived::ArchivedFiles;
@@ -33,12 +34,14 @@ pub(super) struct LocalView {
     pub(super) doubt: Option<String>,
     /// The subfolders that may have a misplaced file.
     subfolders: Vec<String>,
+    /// Whether Milvus moves the files of its subfolder up at each start.
+    moves_files_up: bool,
 }
 
 impl LocalView {
     pub(super) fn of(milvus: &MilvusBucket, instances: &[Instance]) -> Self {
         let anywhere = &milvus.bucket;
-        let mut view = Self { milvus: milvus.clone(), doubt: None, subfolders: Vec::new() };
+        let mut view = Self { milvus: milvus.clone(), doubt: None, subfolders: Vec::new(), moves_files_up: false };
         let (Some(folder), Some(first)) = (anywhere.local_folder(), instances.first()) else { return view };
 
         let is_migrated = folder.join(MIGRATION_LOCK).exists();
@@ -46,6 +49,8 @@ impl LocalView {
         let known = milvus.subfolder.clone();
         if layouts.iter().all(|layout| *layout == LocalLayout::Plain) {
             view.milvus.bucket = anywhere.without_subfolders();
+            // Only for Milvus 3.0 does the layout depend on the lock file.
+            view.moves_files_up = LocalLayout::of(&first.layout, false) != LocalLayout::Plain;
         } else if layouts == [LocalLayout::Nested]
             && let Some(nesting) = Nesting::find(anywhere, &first.layout, &first.catalog, known.clone())
         {
@@ -76,6 +81,30 @@ impl LocalView {
             }
         }
         Ok(all)
+    }
+
+    /// Describes a file that is both in its place and in a subfolder, if that can keep Milvus from starting.
+    pub(super) async fn describe_duplicate(&self) -> Result<Option<String>> {
+        let (real, known) = (&self.milvus.bucket, self.milvus.subfolder.as_ref());
+        let may_be_moved = |one: &&String| self.moves_files_up && known.map_or(!one.is_empty(), |known| known == *one);
+
+        for subfolder in self.subfolders.iter().filter(may_be_moved) {
+            let mut listed = real.list(subfolder);
+            while let Some(entry) = listed.try_next().await? {
+                let name = entry.key.strip_prefix(subfolder.as_str()).filter(|name| may_be_nested(name));
+                if let Some(name) = name
+                    && real.stat(name).await?.is_some()
+                {
+                    return Ok(Some(format!(
+                        "the file {} is also in the subfolder {}. Milvus refuses its next start if that subfolder \
+                         repeats its localStorage.path: move the subfolder out of Milvus's folder",
+                        printable(name),
+                        printable(subfolder)
+                    )));
+                }
+            }
+        }
+        Ok(None)
     }
 
     async fn locate(&self, file: &DamagedFile, archived_len: Option<u64>) -> Result<Option<String>> {

@@ -51,6 +51,8 @@ pub(super) struct ArchivedObjects<'a> {
     pub(super) unconfirmed: BTreeSet<SourcePath>,
     /// The subfolder that some objects get in the target.
     pub(super) nesting: Option<Nesting>,
+    /// The subfolder in which the source had some objects, and the target must not have them.
+    pub(super) abandoned_subfolder: Option<String>,
 }
 
 /// Compares the objects that a request needs with the archive and the target.

@@ -182,8 +182,7 @@ pub(super) fn wanted(found: &[MilvusInstance], archived: &ArchivedObjects<'_>) -
     if has_doubt || references().any(References::may_use_other_folders) && archived.used().any(is_elsewhere) {
         let object = WantedObject { len: None, is_required: true, owner: owners.add("Milvus".into()) };
         for entry in archived.used() {
-            // the object of that name is written to this very place
-            let nested = archived.nesting.as_ref().and_then(|nesting| nesting.name_of(entry.source.as_str()));
+            let nested = archived.name_of_nested(entry.source.as_str());
             if nested.is_none_or(|name| has_doubt && !wanted.contains_key(name)) {
                 wanted.get_or_insert_with(entry.source, || object);
             }

@@ -66,6 +66,7 @@ impl<'p> Planner<'p> {
             rewritten,
             unconfirmed: reading.unconfirmed,
             nesting: None,
+            abandoned_subfolder: None,
         })
     }
 

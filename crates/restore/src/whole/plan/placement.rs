@@ -1,12 +1,12 @@
 //! Makes sure that the restored Milvus looks for its objects where they are put.
 
 use eyrie_archive::Entry;
-use eyrie_milvus::local_storage::{NestedFiles, may_be_nested, subfolder_of};
+use eyrie_milvus::local_storage::{MIGRATION_LOCK, NestedFiles, is_nesting, may_be_nested, subfolder_of};
 use eyrie_milvus::{Catalog, Layout, ObjectRoot};
 use eyrie_object_storage::bucket::BucketUrl;
 use eyrie_repository::milvus_bucket::elsewhere::INSERT_LOGS;
 use eyrie_repository::milvus_bucket::local_storage::{Nesting, subfolder_by_settings, with_nested_files};
-use eyrie_text::printable;
+use eyrie_text::{command, printable};
 
 use super::copies::ArchivedObjects;
 use super::milvus::{has_manifests, root_of, runs_release_3};
@@ -34,8 +34,12 @@ impl Planner<'_> {
         let folder = folder.to_string_lossy().into_owned();
         let known = self.find_subfolder(&folder, &catalog, archived);
         let Some(nesting) = Nesting::find(&to.bucket, layout, &catalog, known.clone()) else {
-            // A file with two names in the archive gets both, so its copy in the subfolder must not stand for the other.
-            let known = known.filter(|subfolder| !(request.restores_objects() && archived.has_second_names(subfolder)));
+            let known = if request.restores_objects() {
+                self.note_later_release(&folder, layout);
+                known.and_then(|subfolder| self.place_second_names(&folder, subfolder, layout, archived))
+            } else {
+                known
+            };
             return ObjectsTarget { bucket: with_nested_files(&to.bucket, known), ..to.clone() };
         };
         let mut at = to.at.clone();
@@ -61,6 +65,47 @@ impl Planner<'_> {
         let bucket = nesting.apply(&to.bucket);
         archived.nesting = Some(nesting);
         ObjectsTarget { bucket, at, ..to.clone() }
+    }
+
+    /// The keys are of a release that nests its files, but the files are restored for the release that has moved them.
+    fn note_later_release(&mut self, folder: &str, layout: &Layout) {
+        if is_nesting(layout) {
+            let folder = printable(folder);
+            self.notes.push(format!(
+                "a later release of Milvus has run on {folder}, so the files go where Milvus 3.0.0 and 3.0.1 do not \
+                 find them. Start the later release, even if the next steps name another. For the earlier release, \
+                 first delete {folder}/{MIGRATION_LOCK} and run {heal}",
+                heal = command!("heal")
+            ));
+        }
+    }
+
+    /// Decides on the files that the archive also has in `subfolder`: a release that moves nested files up refuses to
+    /// start on a file that is in both places. Returns the subfolder if a file there stands for the object of its name.
+    fn place_second_names(
+        &mut self,
+        folder: &str,
+        subfolder: String,
+        layout: &Layout,
+        archived: &mut ArchivedObjects<'_>,
+    ) -> Option<String> {
+        if !archived.has_second_names(&subfolder) {
+            return Some(subfolder);
+        }
+        let has_settings = self.setup().is_some_and(|setup| subfolder_by_settings(&setup.milvus).is_some());
+        if has_settings || is_nesting(layout) {
+            archived.abandoned_subfolder = Some(subfolder.clone());
+            return Some(subfolder);
+        }
+
+        // An unknown release may read the subfolder, so the files get both names.
+        let (folder, subfolder) = (printable(folder), printable(subfolder.trim_end_matches('/')));
+        self.notes.push(format!(
+            "the backup has found rows in the subfolder {subfolder}, so their files are restored both there and to \
+             their usual place. If Milvus's localStorage.path is /{subfolder}, Milvus refuses to start on these \
+             copies: first move {folder}/{subfolder} out of {folder}"
+        ));
+        None
     }
 
     /// The subfolder in which the Milvus that is restored to `folder` may look for its rows, if the archive shows it.
@@ -95,6 +140,14 @@ impl ArchivedObjects<'_> {
             logs.any(|entry| self.is_of_revision(&entry))
         };
         above.find(has_rows).map_or(first, ObjectRoot::bucket)
+    }
+
+    /// The name of the object that is restored in place of this file of a subfolder.
+    pub(super) fn name_of_nested<'p>(&self, path: &'p str) -> Option<&'p str> {
+        match &self.nesting {
+            Some(nesting) => nesting.name_of(path),
+            None => path.strip_prefix(self.abandoned_subfolder.as_deref()?).filter(|name| may_be_nested(name)),
+        }
     }
 
     /// Whether this subfolder has files of the revision under the names of objects.
