@@ -352,6 +352,19 @@ async fn a_file_in_both_places_leaves_the_check_incomplete() {
 }
 
 #[tokio::test]
+async fn a_subfolder_with_the_only_copy_of_a_file_is_not_to_be_removed() {
+    let mut local = Local::start("3.0.2").await;
+    local.add_nested_segment().await;
+    local.write(MIGRATION_LOCK, "");
+    local.write(OLD_LOG, "old rows");
+    local.write(&format!("{DEFAULT_SUBFOLDER}{OLD_LOG}"), "old rows");
+
+    let report = live::check_configured(&local.take_backup().await.config).await.unwrap();
+
+    assert_eq!((report.misplaced.len(), report.unchecked.len()), (1, 0), "{report:?}");
+}
+
+#[tokio::test]
 async fn a_stray_copy_of_a_lost_file_that_the_archive_has_is_not_archived() {
     let mut first = Local::start("3.0.3").await;
     first.add_segment_with_rows_at(INSERT_LOG).await;

@@ -43,13 +43,13 @@ pub(super) fn plan(checked: &Checked, nesting: Option<&Nesting>, request: &HealR
     let is_unconfirmed = nesting.is_some_and(|one| checked.milvus.subfolder.as_deref() != Some(one.subfolder()));
     if is_unconfirmed && checked.report.misplaced.iter().any(is_nested) {
         let cause = "Milvus's folder has several subfolders for the rows of Milvus 3.0.0 and 3.0.1, and it is not known \
-                     which of them Milvus reads. Nothing was changed";
+                     which of them Milvus reads";
         return Err(Error::new(ErrorKind::Config, cause)
             .advise("set milvus.settings to Milvus's current configuration, then try again"));
     }
     if !moves.is_empty() && nesting.and_then(Nesting::describe_doubt).is_some() {
         let cause = "Milvus 3.0.0 and 3.0.1 read their rows in a subfolder that repeats localStorage.path, and that \
-                     path is not known. Nothing was changed";
+                     path is not known";
         return Err(Error::new(ErrorKind::Config, cause)
             .advise("set milvus.settings to Milvus's configuration, or flush a collection in Milvus; then try again"));
     }

@@ -118,7 +118,10 @@ async fn add_placement(report: &mut BucketReport, view: &LocalView, archived: Op
     if let Some(doubt) = &view.doubt {
         report.add_unchecked(doubt.clone());
     }
-    if let Some(duplicate) = view.describe_duplicate().await? {
+    // The subfolder may have the only intact copy of a damaged file, so the user must not remove it yet.
+    if report.damaged.is_empty()
+        && let Some(duplicate) = view.describe_duplicate().await?
+    {
         report.add_unchecked(duplicate);
     }
     Ok(())

@@ -97,7 +97,8 @@ impl LocalView {
                 {
                     return Ok(Some(format!(
                         "the file {} is also in the subfolder {}. Milvus refuses its next start if that subfolder \
-                         repeats its localStorage.path: move the subfolder out of Milvus's folder",
+                         repeats its localStorage.path: move the subfolder out of Milvus's folder, and keep it until \
+                         all collections have loaded",
                         printable(name),
                         printable(subfolder)
                     )));
@@ -156,7 +157,8 @@ fn describe_unknown_layout(
     let nested = subfolders.iter().find(|one| !one.is_empty() && folder.join(one).join(INSERT_LOGS).is_dir())?;
     Some(format!(
         "rows are in the subfolder {}, where Milvus 3.0.0 and 3.0.1 keep them. It is not known whether this Milvus \
-         reads them there. Load a collection; if that fails, move the content of the subfolder up to {}",
+         reads them there. Load a collection; if that fails, move the content of the subfolder up to {}. If \
+         Milvus refuses to start because files are in both places, move the subfolder out of that folder, and keep it",
         printable(nested),
         folder.display()
     ))

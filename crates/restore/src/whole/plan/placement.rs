@@ -74,7 +74,7 @@ impl Planner<'_> {
             self.notes.push(format!(
                 "a later release of Milvus has run on {folder}, so the files go where Milvus 3.0.0 and 3.0.1 do not \
                  find them. Start the later release, even if the next steps name another. For the earlier release, \
-                 first delete {folder}/{MIGRATION_LOCK} and run {heal}",
+                 set milvus.settings, delete {folder}/{MIGRATION_LOCK}, and run {heal} as soon as etcd is running",
                 heal = command!("heal")
             ));
         }
