@@ -1,11 +1,11 @@
-//! `.ci/run` in a small repository, whose `scripts/test` only shows which files it is given.
+//! `.ci/run` and `scripts/test` in small folders, with stand-ins for the programs that they call.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::source_dir;
 
 #[test]
@@ -33,20 +33,45 @@ fn a_new_file_is_tested_although_git_hides_it() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn checks_that_get_no_time_beside_the_tests_run_afterwards() -> Result<()> {
+    for code_of_checks in [0, 1] {
+        let dir = tempfile::tempdir()?;
+        let root = dir.path();
+        write_script(&root.join("scripts/test"), &fs::read_to_string(source_dir().join("../scripts/test"))?)?;
+        write_script(&root.join("bin/cargo"), "#!/bin/sh\n")?;
+        write_script(&root.join("bin/nice"), "#!/bin/sh\nsleep 60\nexit 9\n")?;
+        let xtask = format!("#!/bin/sh\n[ $1 = verify ] || exit 0\necho 'a finding'\nexit {code_of_checks}\n");
+        write_script(&root.join("target/debug/xtask"), &xtask)?;
+
+        let path = format!("{}:{}", root.join("bin").display(), std::env::var("PATH")?);
+        let output = isolate("bash", root).arg("scripts/test").env("PATH", path).env("TMPDIR", root).output()?;
+
+        assert_eq!(output.status.code(), Some(code_of_checks), "{output:?}");
+        assert_eq!(String::from_utf8(output.stdout)?.contains("a finding"), code_of_checks != 0);
+    }
+    Ok(())
+}
+
+/// A repository whose `scripts/test` only shows which files it is given.
 fn create_repository() -> Result<tempfile::TempDir> {
     let clone = tempfile::tempdir()?;
     let root = clone.path();
     fs::create_dir(root.join(".ci"))?;
-    fs::create_dir(root.join("scripts"))?;
     fs::copy(source_dir().join("../.ci/run"), root.join(".ci/run"))?;
-    fs::write(root.join("scripts/test"), "#!/bin/sh\nls\n")?;
-    fs::set_permissions(root.join("scripts/test"), fs::Permissions::from_mode(0o755))?;
+    write_script(&root.join("scripts/test"), "#!/bin/sh\nls\n")?;
     fs::write(root.join(".gitignore"), "/data\n")?;
 
     git(root, &["init", "--initial-branch=main"])?;
     git(root, &["add", "."])?;
     git(root, &["-c", "user.name=test", "-c", "user.email=test@example.com", "commit", "--message=Begin"])?;
     Ok(clone)
+}
+
+fn write_script(path: &Path, text: &str) -> Result<()> {
+    fs::create_dir_all(path.parent().context("no folder")?)?;
+    fs::write(path, text)?;
+    Ok(fs::set_permissions(path, fs::Permissions::from_mode(0o755))?)
 }
 
 fn prepare_script(clone: &Path, cache: &Path) -> Command {
