@@ -64,7 +64,7 @@ async fn short_pieces_become_one_and_the_chain_continues() {
     let mut etcd = Etcd::start().await;
     let archive = Bucket::memory();
     let mut run = backup(&etcd, None, &archive).await;
-    // segments are small: two changes at most
+    // At any pace, each change is one segment, and is too large to be stored inline instead of in a file.
     run.config.tail.segment_bytes = 1 << 20;
     let (stop, stopped) = oneshot::channel::<()>();
     let tail =
@@ -75,14 +75,13 @@ async fn short_pieces_become_one_and_the_chain_continues() {
     wait_for(&archive, 1).await;
     let mut expected = Vec::new();
     // more than fits into one merged segment, so that an interval ends early
-    for n in 0..30 {
-        let revision = etcd.put(format!("key-{}", n % 5), vec![n; 900_000]).await;
+    for n in 0..24 {
+        let revision = etcd.put(format!("key-{}", n % 5), vec![n; 1_100_000]).await;
         expected.push((revision, format!("key-{}", n % 5), n));
-        if n == 20 {
-            wait_for(&archive, revision).await;
-        }
     }
     wait_for(&archive, expected.last().unwrap().0).await;
+    // a stop would cancel the merge
+    wait_for_superseded(&archive, 5).await;
     stop.send(()).unwrap();
     tail.await.unwrap().unwrap();
     // the next run references the last segment of the previous one
@@ -101,6 +100,17 @@ async fn short_pieces_become_one_and_the_chain_continues() {
         let space = crate::common::read_keys(&archive, &catalog, request).await;
         assert_eq!(space.pairs[key.as_bytes()][0], n, "{key} at revision {revision}");
     }
+}
+
+async fn wait_for_superseded(archive: &Bucket, count: usize) {
+    for _ in 0..600 {
+        let catalog = Archive::of(archive).read_catalog().await.unwrap().catalog;
+        if catalog.superseded().map(|(_, old)| old.files.len()).sum::<usize>() >= count {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    panic!("merges have replaced fewer than {count} files");
 }
 
 #[tokio::test]
