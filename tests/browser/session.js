@@ -17,6 +17,13 @@ function cutOff() {
   return parts.filter(hides).map((one) => one.textContent.slice(0, 60));
 }
 
+/** A part that reloads is dimmed, which may happen at any moment and is no fault of contrast. Runs in the browser. */
+function preventDimming() {
+  const sheet = new CSSStyleSheet();
+  sheet.replaceSync('[aria-busy="true"] { opacity: 1 }');
+  document.adoptedStyleSheets = [sheet];
+}
+
 /** Runs `steps` with a page. Afterwards, each of the `routes` must have been used; by default, all of the API. */
 module.exports = async function session(url, steps, routes, token) {
   const headers = token ? { authorization: `Bearer ${token}` } : {};
@@ -62,6 +69,7 @@ module.exports = async function session(url, steps, routes, token) {
   /** Checks the page in each look. EYRIE_SCREENSHOTS names a folder for screenshots. */
   async function inspect(name) {
     await page.evaluate(axe.source);
+    await page.evaluate(preventDimming);
     for (const [look, [width, colorScheme]] of Object.entries(LOOKS)) {
       await page.setViewportSize({ width, height: 900 });
       await page.emulateMedia({ colorScheme });
