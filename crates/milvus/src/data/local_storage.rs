@@ -94,6 +94,11 @@ pub fn may_be_nested(name: &str) -> bool {
     name.split_once('/').is_some_and(|(folder, _)| NESTED_FOLDERS.contains(&folder))
 }
 
+/// The name of the object at this path, if the path is in the subfolder and the object [may be nested](may_be_nested).
+pub fn strip_subfolder<'p>(path: &'p str, subfolder: &str) -> Option<&'p str> {
+    path.strip_prefix(subfolder).filter(|name| may_be_nested(name))
+}
+
 /// The subfolder, with a final slash, of a Milvus that has this absolute `localStorage.path`.
 pub fn subfolder_of(local_path: &str) -> Option<String> {
     let below_top = local_path.trim_matches('/');

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use eyrie_milvus::damage::{DamagedCollection, DamagedFile, Fault};
 use eyrie_milvus::instance::Instance;
-use eyrie_milvus::local_storage::{LocalLayout, MIGRATION_LOCK, is_nesting, may_be_nested};
+use eyrie_milvus::local_storage::{LocalLayout, MIGRATION_LOCK, is_nesting, may_be_nested, strip_subfolder};
 use eyrie_repository::Result;
 use eyrie_repository::milvus_bucket::MilvusBucket;
 use eyrie_repository::milvus_bucket::elsewhere::INSERT_LOGS;
@@ -91,8 +91,7 @@ impl LocalView {
         for subfolder in self.subfolders.iter().filter(may_be_moved) {
             let mut listed = real.list(subfolder);
             while let Some(entry) = listed.try_next().await? {
-                let name = entry.key.strip_prefix(subfolder.as_str()).filter(|name| may_be_nested(name));
-                if let Some(name) = name
+                if let Some(name) = strip_subfolder(&entry.key, subfolder)
                     && real.stat(name).await?.is_some()
                 {
                     return Ok(Some(format!(

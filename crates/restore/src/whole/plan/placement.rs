@@ -1,7 +1,7 @@
 //! Makes sure that the restored Milvus looks for its objects where they are put.
 
 use eyrie_archive::Entry;
-use eyrie_milvus::local_storage::{MIGRATION_LOCK, NestedFiles, is_nesting, may_be_nested, subfolder_of};
+use eyrie_milvus::local_storage::{MIGRATION_LOCK, NestedFiles, is_nesting, strip_subfolder, subfolder_of};
 use eyrie_milvus::{Catalog, Layout, ObjectRoot};
 use eyrie_object_storage::bucket::BucketUrl;
 use eyrie_repository::milvus_bucket::elsewhere::INSERT_LOGS;
@@ -146,13 +146,13 @@ impl ArchivedObjects<'_> {
     pub(super) fn name_of_nested<'p>(&self, path: &'p str) -> Option<&'p str> {
         match &self.nesting {
             Some(nesting) => nesting.name_of(path),
-            None => path.strip_prefix(self.abandoned_subfolder.as_deref()?).filter(|name| may_be_nested(name)),
+            None => strip_subfolder(path, self.abandoned_subfolder.as_deref()?),
         }
     }
 
     /// Whether this subfolder has files of the revision under the names of objects.
     fn has_second_names(&self, subfolder: &str) -> bool {
-        let is_nested = |entry: &Entry| entry.source.as_str().strip_prefix(subfolder).is_some_and(may_be_nested);
+        let is_nested = |entry: &Entry| strip_subfolder(entry.source.as_str(), subfolder).is_some();
         self.index.below(subfolder).any(|entry| is_nested(&entry) && self.is_of_revision(&entry))
     }
 
