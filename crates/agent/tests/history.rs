@@ -8,7 +8,7 @@ mod slow_member;
 use std::time::Duration;
 
 use eyrie_archive::record::GapCause;
-use eyrie_archive::{PointInTime, RestoreRequest, Scope};
+use eyrie_archive::{Catalog, PointInTime, RestoreRequest, Scope};
 use eyrie_capture::tail::run::Until;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_repository::Archive;
@@ -93,7 +93,7 @@ async fn short_pieces_become_one_and_the_chain_continues() {
     let line = catalog.current();
     let merged = line.tail.values().filter(|piece| piece.segment.followed_as.is_some()).count();
     assert!(merged >= 1, "nothing was merged: {:#?}", line.tail.keys());
-    assert!(catalog.superseded().map(|(_, old)| old.files.len()).sum::<usize>() >= 5);
+    assert!(count_superseded(&catalog) >= 5);
     for (revision, key, n) in expected {
         let at = PointInTime::Revision(eyrie_archive::Revision(revision));
         let request = RestoreRequest { at, timeline: None, scope: Scope::MetadataOnly };
@@ -102,10 +102,14 @@ async fn short_pieces_become_one_and_the_chain_continues() {
     }
 }
 
+fn count_superseded(catalog: &Catalog) -> usize {
+    catalog.superseded().map(|(_, old)| old.files.len()).sum()
+}
+
 async fn wait_for_superseded(archive: &Bucket, count: usize) {
     for _ in 0..600 {
         let catalog = Archive::of(archive).read_catalog().await.unwrap().catalog;
-        if catalog.superseded().map(|(_, old)| old.files.len()).sum::<usize>() >= count {
+        if count_superseded(&catalog) >= count {
             return;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
