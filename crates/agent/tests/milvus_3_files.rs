@@ -337,13 +337,16 @@ async fn a_rollback_after_an_upgrade_leaves_no_file_in_both_places() {
 
 #[tokio::test]
 async fn a_file_in_both_places_leaves_the_check_incomplete() {
-    for (release, verdict) in [("3.0.2", BucketVerdict::Incomplete), ("2.6.20", BucketVerdict::Intact)] {
+    use BucketVerdict::{Incomplete, Intact};
+
+    // After a rollback, the keys are of 3.0.0, but the later release is about to start.
+    for (release, verdict) in [("3.0.2", Incomplete), ("3.0.0", Incomplete), ("2.6.20", Intact)] {
         let mut local = Local::start(release).await;
         local.add_segment_with_rows_at(INSERT_LOG).await;
         local.write(MIGRATION_LOCK, "");
         local.write(&format!("{DEFAULT_SUBFOLDER}{OLD_LOG}"), "Milvus moves this file up");
         let config = local.take_backup().await.config;
-        assert_eq!(live::check_configured(&config).await.unwrap().verdict, BucketVerdict::Intact);
+        assert_eq!(live::check_configured(&config).await.unwrap().verdict, Intact, "{release}");
 
         local.write(&format!("{DEFAULT_SUBFOLDER}{INSERT_LOG}"), "rows");
 
@@ -352,7 +355,7 @@ async fn a_file_in_both_places_leaves_the_check_incomplete() {
 }
 
 #[tokio::test]
-async fn a_subfolder_with_the_only_copy_of_a_file_is_not_to_be_removed() {
+async fn a_file_in_both_places_is_reported_beside_damage_with_advice_that_keeps_the_only_copy() {
     let mut local = Local::start("3.0.2").await;
     local.add_nested_segment().await;
     local.write(MIGRATION_LOCK, "");
@@ -361,7 +364,8 @@ async fn a_subfolder_with_the_only_copy_of_a_file_is_not_to_be_removed() {
 
     let report = live::check_configured(&local.take_backup().await.config).await.unwrap();
 
-    assert_eq!((report.misplaced.len(), report.unchecked.len()), (1, 0), "{report:?}");
+    assert_eq!((report.misplaced.len(), report.unchecked.len()), (1, 1), "{report:?}");
+    assert_says!(report.unchecked[0], "copy_up_before_removing");
 }
 
 #[tokio::test]

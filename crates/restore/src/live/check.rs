@@ -115,13 +115,10 @@ async fn add_damage(
 async fn add_placement(report: &mut BucketReport, view: &LocalView, archived: Option<&ArchivedFiles>) -> Result<()> {
     report.misplaced = view.find_misplaced(&report.damaged, archived).await?;
     report.none_found &= report.misplaced.is_empty();
+    // A Milvus in doubt may be reading the copies in the subfolder.
     if let Some(doubt) = &view.doubt {
         report.add_unchecked(doubt.clone());
-    }
-    // The subfolder may have the only intact copy of a damaged file, so the user must not remove it yet.
-    if report.damaged.is_empty()
-        && let Some(duplicate) = view.describe_duplicate().await?
-    {
+    } else if let Some(duplicate) = view.describe_duplicate().await? {
         report.add_unchecked(duplicate);
     }
     Ok(())

@@ -15,6 +15,11 @@ use serde::Serialize;
 
 use super::archived::ArchivedFiles;
 
+/// What to do about files that are both in their place and in a subfolder. It loses no file, whichever copy is damaged.
+const DUPLICATES_REMEDY: &str = "copy the subfolder's content up without overwriting any file (cp -an), then move the \
+                                 subfolder out of Milvus's folder. Keep the subfolder: it may have the only intact \
+                                 copy of a file";
+
 /// A file of a local storage that counts as missing, because it is where another release of Milvus reads it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct MisplacedFile {
@@ -34,23 +39,28 @@ pub(super) struct LocalView {
     pub(super) doubt: Option<String>,
     /// The subfolders that may have a misplaced file.
     subfolders: Vec<String>,
-    /// Whether Milvus moves the files of its subfolder up at each start.
-    moves_files_up: bool,
+    /// The subfolders whose files Milvus may move up at its next start.
+    emptied_at_start: Vec<String>,
 }
 
 impl LocalView {
     pub(super) fn of(milvus: &MilvusBucket, instances: &[Instance]) -> Self {
         let anywhere = &milvus.bucket;
-        let mut view = Self { milvus: milvus.clone(), doubt: None, subfolders: Vec::new(), moves_files_up: false };
+        let mut view =
+            Self { milvus: milvus.clone(), doubt: None, subfolders: Vec::new(), emptied_at_start: Vec::new() };
         let (Some(folder), Some(first)) = (anywhere.local_folder(), instances.first()) else { return view };
 
         let is_migrated = folder.join(MIGRATION_LOCK).exists();
         let layouts: Vec<_> = instances.iter().map(|one| LocalLayout::of(&one.layout, is_migrated)).collect();
         let known = milvus.subfolder.clone();
+        // Only for Milvus 3.0 does the layout depend on the lock file.
+        if is_migrated && LocalLayout::of(&first.layout, false) != LocalLayout::Plain {
+            let may_be_own = |one: &&String| known.as_ref().map_or(!one.is_empty(), |known| known == *one);
+            view.emptied_at_start = anywhere.subfolders().iter().filter(may_be_own).cloned().collect();
+        }
+
         if layouts.iter().all(|layout| *layout == LocalLayout::Plain) {
             view.milvus.bucket = anywhere.without_subfolders();
-            // Only for Milvus 3.0 does the layout depend on the lock file.
-            view.moves_files_up = LocalLayout::of(&first.layout, false) != LocalLayout::Plain;
         } else if layouts == [LocalLayout::Nested]
             && let Some(nesting) = Nesting::find(anywhere, &first.layout, &first.catalog, known.clone())
         {
@@ -85,19 +95,16 @@ impl LocalView {
 
     /// Describes a file that is both in its place and in a subfolder, if that can keep Milvus from starting.
     pub(super) async fn describe_duplicate(&self) -> Result<Option<String>> {
-        let (real, known) = (&self.milvus.bucket, self.milvus.subfolder.as_ref());
-        let may_be_moved = |one: &&String| self.moves_files_up && known.map_or(!one.is_empty(), |known| known == *one);
-
-        for subfolder in self.subfolders.iter().filter(may_be_moved) {
+        let real = self.milvus.bucket.without_subfolders();
+        for subfolder in &self.emptied_at_start {
             let mut listed = real.list(subfolder);
             while let Some(entry) = listed.try_next().await? {
                 if let Some(name) = strip_subfolder(&entry.key, subfolder)
                     && real.stat(name).await?.is_some()
                 {
                     return Ok(Some(format!(
-                        "the file {} is also in the subfolder {}. Milvus refuses its next start if that subfolder \
-                         repeats its localStorage.path: move the subfolder out of Milvus's folder, and keep it until \
-                         all collections have loaded",
+                        "the file {} is also in the subfolder {}. If that subfolder repeats localStorage.path, a \
+                         later Milvus than 3.0.1 refuses to start. Before it starts, {DUPLICATES_REMEDY}",
                         printable(name),
                         printable(subfolder)
                     )));
@@ -157,7 +164,7 @@ fn describe_unknown_layout(
     Some(format!(
         "rows are in the subfolder {}, where Milvus 3.0.0 and 3.0.1 keep them. It is not known whether this Milvus \
          reads them there. Load a collection; if that fails, move the content of the subfolder up to {}. If \
-         Milvus refuses to start because files are in both places, move the subfolder out of that folder, and keep it",
+         Milvus refuses to start because files are in both places, {DUPLICATES_REMEDY}",
         printable(nested),
         folder.display()
     ))
