@@ -2,11 +2,16 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Output};
 
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::source_dir;
+
+const SIGINT: i32 = 2;
+/// A stand-in for checks that get no processor time.
+const STARVED: &str = "/bin/sleep 60; exit 9";
 
 #[test]
 fn a_run_from_a_hook_leaves_the_callers_repository_alone() -> Result<()> {
@@ -36,21 +41,59 @@ fn a_new_file_is_tested_although_git_hides_it() -> Result<()> {
 #[test]
 fn checks_that_get_no_time_beside_the_tests_run_afterwards() -> Result<()> {
     for code_of_checks in [0, 1] {
-        let dir = tempfile::tempdir()?;
-        let root = dir.path();
-        write_script(&root.join("scripts/test"), &fs::read_to_string(source_dir().join("../scripts/test"))?)?;
-        write_script(&root.join("bin/cargo"), "#!/bin/sh\n")?;
-        write_script(&root.join("bin/nice"), "#!/bin/sh\nsleep 60\nexit 9\n")?;
-        let xtask = format!("#!/bin/sh\n[ $1 = verify ] || exit 0\necho 'a finding'\nexit {code_of_checks}\n");
-        write_script(&root.join("target/debug/xtask"), &xtask)?;
-
-        let path = format!("{}:{}", root.join("bin").display(), std::env::var("PATH")?);
-        let output = isolate("bash", root).arg("scripts/test").env("PATH", path).env("TMPDIR", root).output()?;
+        let checks = format!("echo 'a finding'; exit {code_of_checks}");
+        let output = run_with_stand_ins("exit 0", STARVED, &checks)?;
 
         assert_eq!(output.status.code(), Some(code_of_checks), "{output:?}");
         assert_eq!(String::from_utf8(output.stdout)?.contains("a finding"), code_of_checks != 0);
     }
     Ok(())
+}
+
+#[test]
+fn checks_that_end_before_the_tests_decide_the_result() -> Result<()> {
+    let tests = "until [ -s group ] && [ ! -e /proc/$(cat group) ]; do /bin/sleep 0.1; done";
+    for code_of_checks in [0, 1] {
+        let nice = format!("cut -d ' ' -f 5 /proc/$$/stat >group; echo 'a finding'; exit {code_of_checks}");
+        let output = run_with_stand_ins(tests, &nice, "exit 9")?;
+
+        assert_eq!(output.status.code(), Some(code_of_checks), "{output:?}");
+        assert_eq!(String::from_utf8(output.stdout)?.contains("a finding"), code_of_checks != 0);
+    }
+    Ok(())
+}
+
+#[test]
+fn no_checks_follow_tests_that_were_interrupted() -> Result<()> {
+    let tests = "trap 'exit 100' INT; kill -INT 0";
+    let output = run_with_stand_ins(tests, STARVED, "echo 'a finding'; exit 1")?;
+
+    assert_eq!(output.status.signal(), Some(SIGINT), "{output:?}");
+    assert!(!String::from_utf8(output.stdout)?.contains("a finding"));
+    Ok(())
+}
+
+/// Runs `scripts/test` in a process group of its own. The arguments are shell commands that stand in for the run of the
+/// tests, for the checks beside them, and for the checks after them.
+fn run_with_stand_ins(tests: &str, checks_beside: &str, checks_after: &str) -> Result<Output> {
+    let dir = tempfile::tempdir()?;
+    let root = dir.path();
+    write_script(&root.join("scripts/test"), &fs::read_to_string(source_dir().join("../scripts/test"))?)?;
+    let stand_ins = [
+        ("bin/cargo", format!("case \"$*\" in 'nextest run'*--profile*) {tests} ;; esac")),
+        ("bin/sleep", String::new()),
+        ("bin/nice", checks_beside.to_owned()),
+        ("target/debug/xtask", format!("[ $1 = verify ] || exit 0; {checks_after}")),
+    ];
+    for (path, commands) in stand_ins {
+        write_script(&root.join(path), &format!("#!/bin/sh\n{commands}\n"))?;
+    }
+
+    // A run in the background inherits that SIGINT is ignored, and a shell cannot change that.
+    let mut script = isolate("env", root);
+    script.args(["--default-signal=INT", "bash", "scripts/test"]).process_group(0);
+    let path = format!("{}:{}", root.join("bin").display(), std::env::var("PATH")?);
+    Ok(script.env("PATH", path).env("TMPDIR", root).output()?)
 }
 
 /// A repository whose `scripts/test` only shows which files it is given.
