@@ -73,6 +73,17 @@ fn no_checks_follow_tests_that_were_interrupted() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn no_server_outlives_the_tests() -> Result<()> {
+    for end in ["exit 0", "exit 100", "trap 'exit 100' INT; kill -INT 0"] {
+        let tests = format!("trap '' INT; (/bin/sleep 60 && echo 'still running') & {end}");
+        let output = run_with_stand_ins(&tests, STARVED, "exit 0")?;
+
+        assert!(!String::from_utf8(output.stdout)?.contains("still running"), "{end}");
+    }
+    Ok(())
+}
+
 /// Runs `scripts/test` in a process group of its own. The arguments are shell commands that stand in for the run of the
 /// tests, for the checks beside them, and for the checks after them.
 fn run_with_stand_ins(tests: &str, checks_beside: &str, checks_after: &str) -> Result<Output> {
