@@ -75,8 +75,8 @@ fn no_checks_follow_tests_that_were_interrupted() -> Result<()> {
 
 #[test]
 fn no_server_outlives_the_tests() -> Result<()> {
-    for end in ["exit 0", "exit 100", "trap 'exit 100' INT; kill -INT 0"] {
-        let tests = format!("trap '' INT; (/bin/sleep 60 && echo 'still running') & {end}");
+    for end in ["exit 0", "exit 100", "trap 'exit 100' INT; kill -INT 0", "kill -TERM 0"] {
+        let tests = format!("trap '' INT TERM; (/bin/sleep 60 && echo 'still running') & {end}");
         let output = run_with_stand_ins(&tests, STARVED, "exit 0")?;
 
         assert!(!String::from_utf8(output.stdout)?.contains("still running"), "{end}");
