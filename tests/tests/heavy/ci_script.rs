@@ -8,8 +8,8 @@ use std::process::{Command, Output};
 
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::source_dir;
+use rustix::process::Signal;
 
-const SIGINT: i32 = 2;
 /// A stand-in for checks that get no processor time.
 const STARVED: &str = "/bin/sleep 60; exit 9";
 
@@ -68,7 +68,7 @@ fn no_checks_follow_tests_that_were_interrupted() -> Result<()> {
     let tests = "trap 'exit 100' INT; kill -INT 0";
     let output = run_with_stand_ins(tests, STARVED, "echo 'a finding'; exit 1")?;
 
-    assert_eq!(output.status.signal(), Some(SIGINT), "{output:?}");
+    assert_eq!(output.status.signal(), Some(Signal::INT.as_raw()), "{output:?}");
     assert!(!String::from_utf8(output.stdout)?.contains("a finding"));
     Ok(())
 }
