@@ -19,6 +19,8 @@ use crate::connection::{Connection, Connector};
 /// Initial and maximum delay after all endpoints failed.
 const PAUSE_FIRST: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// gRPC's limit of a connection attempt, for a dial timeout of zero.
+const ATTEMPT_LIMIT: Duration = Duration::from_secs(20);
 /// The shortest keep-alive interval that servers accept.
 const KEEPALIVE_MIN: Duration = Duration::from_secs(10);
 
@@ -109,7 +111,7 @@ pub async fn dial(address: &Address, config: &Config) -> Result<Channel, Connect
         .keep_alive_timeout(config.keepalive_timeout.max(Duration::from_secs(1)))
         .keep_alive_while_idle(true);
     let (address, tls) = (address.clone(), secure.then(|| config.tls.clone()));
-    let limit = config.dial_timeout.max(Duration::from_millis(1));
+    let limit = if config.dial_timeout.is_zero() { ATTEMPT_LIMIT } else { config.dial_timeout };
     let connector = Connector::new(move || {
         let (address, tls) = (address.clone(), tls.clone());
         async move {

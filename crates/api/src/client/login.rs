@@ -17,7 +17,8 @@ pub(super) async fn token(client: &Client) -> Result<Option<AsciiMetadataValue>,
     else {
         return Ok(None);
     };
-    let deadline = Some(Instant::now() + client.config.dial_timeout);
+    let limit = client.config.dial_timeout;
+    let deadline = (!limit.is_zero()).then(|| Instant::now() + limit);
     let request = AuthenticateRequest { name, password };
     let reply = client.attempt(deadline, Call::new(request)).await.inspect_err(|error| client.failed(0, error));
     match reply.and_then(|reply| Ok(decode::<AuthenticateResponse>(reply)?)) {

@@ -52,7 +52,7 @@ const API_VERSION: &str = "3.7";
 pub struct Config {
     /// Server addresses.
     pub endpoints: Vec<Address>,
-    /// Timeout of a connection attempt, and of authentication.
+    /// Timeout of a connection attempt, and of authentication. With zero, authentication has no limit, as in etcd's client.
     pub dial_timeout: Duration,
     /// Interval between keep-alive pings.
     pub keepalive_time: Duration,
@@ -281,6 +281,11 @@ impl Client {
     #[boxed]
     pub async fn channel(&self, deadline: Deadline) -> Result<Channel, CallError> {
         let mut place = self.channel.lock().await;
+        // A timer fires up to a millisecond late, and by then a server nearby has executed the request.
+        if deadline.is_some_and(|at| at <= Instant::now()) {
+            return Err(CallError::Deadline(None));
+        }
+
         if let Some(channel) = &*place {
             return Ok(channel.clone());
         }
