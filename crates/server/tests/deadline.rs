@@ -21,6 +21,12 @@ fn a_write_whose_deadline_has_passed_is_not_sent() {
         assert!(matches!(client.call(passed, Repeat::Write, put).await, Err(CallError::Deadline(None))));
         assert!(matches!(client.channel(passed).await, Err(CallError::Deadline(None))), "a stream could be opened");
 
+        // This deadline passes while the client connects.
+        for _ in 0..50 {
+            let soon = Some(Instant::now() + Duration::from_micros(10));
+            assert!(client.apart().channel(soon).await.is_err(), "a new connection could be used");
+        }
+
         let get = RangeRequest { key: "key".into(), ..RangeRequest::default() };
         assert_eq!(client.call(None, Repeat::Read, get).await.unwrap().kvs[0].value, "in time");
     });

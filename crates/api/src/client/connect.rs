@@ -19,8 +19,8 @@ use crate::connection::{Connection, Connector};
 /// Initial and maximum delay after all endpoints failed.
 const PAUSE_FIRST: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// gRPC's limit of a connection attempt, for a dial timeout of zero.
-const ATTEMPT_LIMIT: Duration = Duration::from_secs(20);
+/// gRPC's timeout of a connection attempt, and of a keep-alive ping.
+const GRPC_TIMEOUT: Duration = Duration::from_secs(20);
 /// The shortest keep-alive interval that servers accept.
 const KEEPALIVE_MIN: Duration = Duration::from_secs(10);
 
@@ -106,12 +106,17 @@ pub async fn dial(address: &Address, config: &Config) -> Result<Channel, Connect
     };
     let invalid = |source| ConnectError::Authority { authority: authority.into(), source };
     let origin = format!("{scheme}://{authority}").parse::<Uri>().map_err(invalid)?;
-    let endpoint = Endpoint::from(origin)
-        .http2_keep_alive_interval(config.keepalive_time.max(KEEPALIVE_MIN))
-        .keep_alive_timeout(config.keepalive_timeout.max(Duration::from_secs(1)))
-        .keep_alive_while_idle(true);
+
+    let mut endpoint = Endpoint::from(origin);
+    if !config.keepalive_time.is_zero() {
+        endpoint = endpoint
+            .http2_keep_alive_interval(config.keepalive_time.max(KEEPALIVE_MIN))
+            .keep_alive_timeout(default_if_zero(config.keepalive_timeout).max(Duration::from_secs(1)))
+            .keep_alive_while_idle(true);
+    }
+
     let (address, tls) = (address.clone(), secure.then(|| config.tls.clone()));
-    let limit = if config.dial_timeout.is_zero() { ATTEMPT_LIMIT } else { config.dial_timeout };
+    let limit = default_if_zero(config.dial_timeout);
     let connector = Connector::new(move || {
         let (address, tls) = (address.clone(), tls.clone());
         async move {
@@ -122,6 +127,10 @@ pub async fn dial(address: &Address, config: &Config) -> Result<Channel, Connect
         }
     });
     connector.connect(endpoint).await.map_err(ConnectError::Transport)
+}
+
+fn default_if_zero(timeout: Duration) -> Duration {
+    if timeout.is_zero() { GRPC_TIMEOUT } else { timeout }
 }
 
 /// Opens a socket and, if required, performs the TLS handshake. Also returns the server's certificate.
@@ -176,8 +185,12 @@ pub fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'sta
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::AsyncWriteExt;
+
     use super::*;
     use crate::client::TlsFiles;
+    use crate::pb::RangeRequest;
+    use crate::pb::kv_client::KvClient;
 
     #[tokio::test]
     async fn a_failed_dial_names_the_address_and_the_cause() {
@@ -191,5 +204,40 @@ mod tests {
             error.to_string(),
             format!("Error while dialing dial unix {socket}: connect: no such file or directory")
         );
+    }
+
+    /// How long a call waits for a server that greets and then says nothing. `None`: for an hour and more.
+    async fn wait_for_silent_server(keepalive_time: Duration, keepalive_timeout: Duration) -> Option<u64> {
+        let dir = tempfile::tempdir().unwrap();
+        let socket = dir.path().join("silent");
+        let listener = tokio::net::UnixListener::bind(&socket).unwrap();
+        let greet = async {
+            const EMPTY_SETTINGS_FRAME: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+            let (mut connection, _) = listener.accept().await.unwrap();
+            connection.write_all(&EMPTY_SETTINGS_FRAME).await.unwrap();
+            connection
+        };
+
+        let address = Address::new(format!("unix://{}", socket.display()));
+        let plain = Tls::read(&TlsFiles { insecure_transport: true, ..TlsFiles::default() }).unwrap();
+        let defaults = Config::new(vec![address.clone()], plain);
+        let config = Config { dial_timeout: Duration::ZERO, keepalive_time, keepalive_timeout, ..defaults };
+        let (channel, _connection) = tokio::join!(dial(&address, &config), greet);
+
+        tokio::time::pause();
+        let began = tokio::time::Instant::now();
+        let mut client = KvClient::new(channel.unwrap());
+        let reply = tokio::time::timeout(Duration::from_secs(3600), client.range(RangeRequest::default())).await;
+        let waited = began.elapsed().as_secs();
+        tokio::time::resume();
+        reply.is_ok().then_some(waited)
+    }
+
+    #[tokio::test]
+    async fn zero_means_no_pings_and_grpcs_timeout_of_a_ping() {
+        assert_eq!(wait_for_silent_server(Duration::ZERO, Duration::from_secs(6)).await, None);
+
+        let waited = wait_for_silent_server(KEEPALIVE_MIN, Duration::ZERO).await.unwrap();
+        assert!(waited >= GRPC_TIMEOUT.as_secs(), "{waited} seconds");
     }
 }

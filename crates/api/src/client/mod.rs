@@ -54,9 +54,9 @@ pub struct Config {
     pub endpoints: Vec<Address>,
     /// Timeout of a connection attempt, and of authentication. With zero, authentication has no limit, as in etcd's client.
     pub dial_timeout: Duration,
-    /// Interval between keep-alive pings.
+    /// Interval between keep-alive pings; zero for no pings.
     pub keepalive_time: Duration,
-    /// Timeout of a keep-alive ping.
+    /// Timeout of a keep-alive ping; zero for gRPC's default.
     pub keepalive_timeout: Duration,
     /// TLS settings.
     pub tls: Tls,
@@ -281,16 +281,14 @@ impl Client {
     #[boxed]
     pub async fn channel(&self, deadline: Deadline) -> Result<Channel, CallError> {
         let mut place = self.channel.lock().await;
-        // A timer fires up to a millisecond late, and by then a server nearby has executed the request.
-        if deadline.is_some_and(|at| at <= Instant::now()) {
-            return Err(CallError::Deadline(None));
-        }
-
+        ensure_time_left(deadline)?;
         if let Some(channel) = &*place {
             return Ok(channel.clone());
         }
+
         let channel = connect::any(&self.config, deadline).await?;
         *place = Some(channel.clone());
+        ensure_time_left(deadline)?;
         Ok(channel)
     }
 
@@ -315,4 +313,9 @@ impl Client {
         request.metadata_mut().insert("hasleader", AsciiMetadataValue::from_static("true"));
         request
     }
+}
+
+/// A timer fires up to a millisecond late, and by then a server nearby has executed the request.
+fn ensure_time_left(deadline: Deadline) -> Result<(), CallError> {
+    if deadline.is_some_and(|at| at <= Instant::now()) { Err(CallError::Deadline(None)) } else { Ok(()) }
 }

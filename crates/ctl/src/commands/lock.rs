@@ -3,14 +3,19 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::process::Command;
+use std::time::Duration;
 
-use eyrie_api::client::Session;
+use eyrie_api::client::{CallError, Session};
+use tokio::time::Instant;
 
 use super::concurrency::{Place, leave, read, take_place, wait_turn};
 use super::watch::exit_text;
 use crate::context::{Context, Link};
 use crate::exit::{self, CommandResult, Failure};
 use crate::signal::interrupted;
+
+/// The time for releasing a lock, if the command timeout is shorter. A lock that stays blocks others until its lease ends.
+const RELEASE_TIME_MIN: Duration = Duration::from_secs(5);
 
 /// `lock NAME [COMMAND …]`
 pub(crate) async fn run(mut context: Context) -> CommandResult {
@@ -25,7 +30,7 @@ pub(crate) async fn run(mut context: Context) -> CommandResult {
     tokio::select! {
         turn = wait_turn(&link.client, &place) => turn?,
         () = &mut stop => {
-            leave(&link.client, &place, link.deadline()).await?;
+            release(&link, &place).await?;
             return Err(Failure::error("context canceled"));
         }
     }
@@ -39,7 +44,7 @@ pub(crate) async fn run(mut context: Context) -> CommandResult {
     }
     link.printer.get(&held)?;
     tokio::select! {
-        () = stop => Ok(leave(&link.client, &place, link.deadline()).await?),
+        () = stop => Ok(release(&link, &place).await?),
         () = session.ended() => Err(Failure::error("session expired")),
     }
 }
@@ -55,7 +60,7 @@ async fn execute(link: &Link, place: &Place, revision: i64, words: Vec<Vec<u8>>)
         .env("ETCD_LOCK_REV", revision.to_string())
         .stdin(std::process::Stdio::null());
     let ended = tokio::task::spawn_blocking(move || command.status()).await;
-    let left = leave(&link.client, place, link.deadline()).await;
+    let left = release(link, place).await;
     match ended {
         Ok(Ok(status)) if status.success() => Ok(left?),
         Ok(Ok(status)) => Err(Failure::new(status.code().unwrap_or(exit::ERROR), exit_text(status))),
@@ -65,4 +70,8 @@ async fn execute(link: &Link, place: &Place, revision: i64, words: Vec<Vec<u8>>)
         Ok(Err(error)) => Err(Failure::error(format!("fork/exec {shown}: {}", crate::go::os_error(&error)))),
         Err(error) => Err(Failure::error(error.to_string())),
     }
+}
+
+async fn release(link: &Link, place: &Place) -> Result<(), CallError> {
+    leave(&link.client, place, link.deadline().max(Some(Instant::now() + RELEASE_TIME_MIN))).await
 }
