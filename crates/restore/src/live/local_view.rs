@@ -16,9 +16,9 @@ use serde::Serialize;
 use super::archived::ArchivedFiles;
 
 /// What to do about files that are both in their place and in a subfolder. It loses no file, whichever copy is damaged.
-const DUPLICATES_REMEDY: &str = "copy the subfolder's content up without overwriting any file (cp -aln), then move the \
-                                 subfolder out of Milvus's folder. Keep the subfolder: it may have the only intact \
-                                 copy of a file";
+const DUPLICATES_REMEDY: &str = "copy the subfolder's content up without overwriting any file (cp -aln, as the files' \
+                                 owner). If that succeeds, move the subfolder out of Milvus's folder. Keep the \
+                                 subfolder: it may have the only intact copy of a file";
 
 /// A file of a local storage that counts as missing, because it is where another release of Milvus reads it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
