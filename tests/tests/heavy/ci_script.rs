@@ -64,6 +64,18 @@ fn checks_that_end_before_the_tests_decide_the_result() -> Result<()> {
 }
 
 #[test]
+fn every_error_of_nextest_fails_and_only_failed_tests_get_advice_on_peers() -> Result<()> {
+    // A wrong argument, no matching test, failed tests, a failed build.
+    for code in [2, 4, 100, 101] {
+        let output = run_with_stand_ins(&format!("exit {code}"), STARVED, "exit 0")?;
+
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        assert_eq!(String::from_utf8(output.stdout)?.contains("rm -r target/peers"), code == 100);
+    }
+    Ok(())
+}
+
+#[test]
 fn no_checks_follow_tests_that_were_interrupted() -> Result<()> {
     let tests = "trap 'exit 100' INT; kill -INT 0";
     let output = run_with_stand_ins(tests, STARVED, "echo 'a finding'; exit 1")?;
