@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use eyrie_api::milvus as pb;
 use eyrie_milvus::logical::CollectionName;
+use eyrie_object_storage::progress::Reporter;
 
 use super::milvus::{Milvus, Version};
 use super::reason::Reason;
@@ -12,6 +13,8 @@ use crate::{Error, ErrorKind, Result};
 
 /// First version whose queries can count.
 pub(super) const COUNTS_BY_QUERY: Version = Version(2, 3, 0);
+/// First version that is known to list aliases.
+const LISTS_ALIASES: Version = Version(2, 4, 0);
 /// Load state of a collection that can be searched.
 const LOADED: i32 = 3;
 
@@ -55,9 +58,27 @@ impl Milvus {
         Ok(names.iter().filter(|name| existing.contains(*name)).cloned().collect())
     }
 
-    /// Describes a collection.
+    /// Describes a collection. The aliases in the response may be outdated: use [`Self::aliases`].
     pub(crate) async fn collection(&self, name: &CollectionName) -> Result<pb::DescribeCollectionResponse> {
         self.describe_collection(request!(name, DescribeCollectionRequest {})).await
+    }
+
+    /// The aliases of a collection.
+    ///
+    /// Milvus 2.6 describes a collection from a cache, which a change of an alias does not renew. So the description is
+    /// used only if Milvus does not list the aliases.
+    pub(crate) async fn aliases(&self, name: &CollectionName, reporter: &Reporter) -> Result<Vec<String>> {
+        if self.version() >= LISTS_ALIASES {
+            match self.list_aliases(request!(name, ListAliasesRequest {})).await {
+                Err(failure) if failure.kind == ErrorKind::Unsupported => {}
+                Err(failure) if failure.kind == ErrorKind::Denied => reporter.warn(format!(
+                    "the aliases of {name} come from Milvus's cache, and may be outdated. To read the current aliases, \
+                     grant the privilege ListAliases to the user in milvus.user"
+                )),
+                listed => return Ok(listed?.aliases),
+            }
+        }
+        Ok(self.collection(name).await?.aliases)
     }
 
     /// The names and IDs of a collection's partitions.

@@ -354,7 +354,7 @@ answers! {
     ListCredUsersResponse SelectRoleResponse SelectGrantResponse FlushAllResponse GetFlushAllStateResponse
     DescribeSnapshotResponse ExportSnapshotResponse GetExportSnapshotStateResponse RestoreExternalSnapshotResponse
     GetRestoreSnapshotStateResponse GetReplicateConfigurationResponse SearchResults RunAnalyzerResponse
-    MutationResult AllocTimestampResponse
+    MutationResult AllocTimestampResponse ListAliasesResponse
 }
 
 calls! {
@@ -388,6 +388,7 @@ calls! {
     Read describe_index(DescribeIndexRequest) -> DescribeIndexResponse;
     Write alter_index(AlterIndexRequest) -> Status;
     Write drop_index(DropIndexRequest) -> Status;
+    Read list_aliases(ListAliasesRequest) -> ListAliasesResponse;
     Write create_alias(CreateAliasRequest) -> Status;
     Write alter_alias(AlterAliasRequest) -> Status;
     Read run_analyzer(RunAnalyzerRequest) -> RunAnalyzerResponse;

@@ -1,7 +1,8 @@
 //! Aliases and names of the fake Milvus.
 //!
 //! Milvus 2.3.5 keeps the aliases of a dropped collection (observed). The refusal of newer releases to drop it is from
-//! `internal/rootcoord/drop_collection_task.go` at commit 00e116b (of the time of Milvus 2.5).
+//! `internal/rootcoord/drop_collection_task.go` at commit 00e116b (of the time of Milvus 2.5). Milvus 2.6.20
+//! describes a collection with the aliases that it had when it entered the cache (observed).
 
 use eyrie_api::milvus as pb;
 
@@ -14,9 +15,28 @@ impl FakeMilvus {
         self.state.lock().unwrap().aliases.insert(alias.into(), id);
     }
 
+    /// Drops all aliases.
+    pub(crate) fn drop_aliases(&self) {
+        self.state.lock().unwrap().aliases.clear();
+    }
+
     /// The ID of the collection that a name or alias leads to.
     pub(crate) fn resolve(&self, name: &str) -> Option<i64> {
         self.find(name).ok().map(|collection| collection.id)
+    }
+
+    /// Takes the privilege `ListAliases` from the user.
+    pub(crate) fn denies_listing_aliases(&self) {
+        self.state.lock().unwrap().denies_listing_aliases = true;
+    }
+
+    pub(super) fn describe_aliases(&self, id: i64, name: &str) -> Vec<String> {
+        let current = self.aliases_of(id);
+        let mut state = self.state.lock().unwrap();
+        if state.version.starts_with("v2.3") {
+            return current;
+        }
+        state.cached_aliases.entry((id, name.to_owned())).or_insert(current).clone()
     }
 
     pub(super) fn aliases_of(&self, id: i64) -> Vec<String> {

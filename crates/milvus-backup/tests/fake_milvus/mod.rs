@@ -110,6 +110,9 @@ struct State {
     uncounted: Vec<String>,
     /// Collection IDs by alias.
     aliases: BTreeMap<String, i64>,
+    /// The aliases with which a collection was first described under a name.
+    cached_aliases: BTreeMap<(i64, String), Vec<String>>,
+    denies_listing_aliases: bool,
     /// Whether deleted rows leave the statistics at once, as after a compaction.
     compacts_deletes: bool,
     /// Number of rows that queries do not find.

@@ -62,7 +62,7 @@ impl MilvusService for FakeMilvus {
             collection_id: collection.id,
             schema: Some(collection.schema),
             shards_num: 1,
-            aliases: self.aliases_of(collection.id),
+            aliases: self.describe_aliases(collection.id, &request.get_ref().collection_name),
             properties: collection.properties,
             ..Default::default()
         }))
@@ -72,6 +72,15 @@ impl MilvusService for FakeMilvus {
         self.meet().await?;
         let value = self.resolve(&request.get_ref().collection_name).is_some();
         Ok(Response::new(pb::BoolResponse { status: Some(ok()), value }))
+    }
+
+    async fn list_aliases(&self, request: Request<pb::ListAliasesRequest>) -> Answer<pb::ListAliasesResponse> {
+        self.meet().await?;
+        if self.state.lock().unwrap().denies_listing_aliases {
+            return Err(tonic::Status::permission_denied("PrivilegeListAliases: permission deny"));
+        }
+        let collection = found!(self, &request.get_ref().collection_name, ListAliasesResponse);
+        Ok(Response::new(pb::ListAliasesResponse { aliases: self.aliases_of(collection.id), ..Default::default() }))
     }
 
     async fn create_alias(&self, request: Request<pb::CreateAliasRequest>) -> Answer<pb::Status> {

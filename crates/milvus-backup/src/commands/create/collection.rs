@@ -102,7 +102,7 @@ impl Run<'_> {
             created_timestamp: described.created_timestamp,
             virtual_channel_names: described.virtual_channel_names,
             physical_channel_names: described.physical_channel_names,
-            aliases: described.aliases,
+            aliases: self.milvus.aliases(name, self.reporter).await?,
             ..CollectionBackup::default()
         })
     }

@@ -16,7 +16,7 @@ use crate::{ErrorKind, Result};
 impl Run<'_> {
     /// Moves all aliases of a replaced collection to `target`.
     pub(super) async fn take_aliases(&self, replaced: &CollectionName, target: &CollectionName) -> Result<()> {
-        for alias in self.milvus.collection(replaced).await?.aliases {
+        for alias in self.milvus.aliases(replaced, self.reporter).await? {
             self.milvus.alter_alias(request!(target, AlterAliasRequest { alias })).await?;
         }
         Ok(())

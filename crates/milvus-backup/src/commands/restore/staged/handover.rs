@@ -69,7 +69,7 @@ impl StagedRestore<'_> {
                 self.reporter.warn(format!("the alias {alias} still points to {owner}, not to {target}"));
             }
         }
-        aliases.extend(milvus.collection(target).await?.aliases);
+        aliases.extend(milvus.aliases(target, self.reporter).await?);
         Ok(aliases.into_iter().collect())
     }
 
