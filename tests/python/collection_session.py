@@ -17,6 +17,7 @@ import sys
 import numpy as np
 
 logging.disable(logging.CRITICAL)
+from aliases import list_aliases  # noqa: E402
 from pymilvus import Collection, CollectionSchema, DataType, FieldSchema, connections, db, utility  # noqa: E402
 
 DIM = 16
@@ -105,7 +106,7 @@ def contents(name):
     return {"rows": len(json.loads(rows)), "sha256": hashlib.sha256(rows.encode()).hexdigest(), "nearest": nearest}
 
 
-def state(name):
+def state(database, name):
     collection = Collection(name)
     described = collection.describe()
     is_loaded = utility.load_state(name).name == "Loaded"
@@ -116,7 +117,7 @@ def state(name):
         "indexes": {index.index_name: [index.field_name, index.params] for index in collection.indexes},
         "contents": contents(name) if is_loaded else {"rows": collection.num_entities},
         "loaded": is_loaded,
-        "aliases": {alias: contents(alias) for alias in described["aliases"] if is_loaded},
+        "aliases": {alias: contents(alias) for alias in list_aliases(database, name) if is_loaded},
     }
 
 
@@ -181,8 +182,10 @@ def main():
         db.drop_database("zoo")
     elif what == "names":
         result = sorted(utility.list_collections())
+    elif what == "state":
+        result = state(database or "default", name)
     else:
-        result = {"state": state, "write": write, "search": search}[what](name)
+        result = {"write": write, "search": search}[what](name)
     print(json.dumps(result, sort_keys=True))
 
 

@@ -25,6 +25,7 @@ from collections.abc import Iterable
 import numpy as np
 
 logging.disable(logging.CRITICAL)
+from aliases import list_aliases  # noqa: E402
 from pymilvus import Collection, CollectionSchema, DataType, FieldSchema, Role, connections, db, utility  # noqa: E402
 
 DIM = 16
@@ -96,11 +97,12 @@ def birds():
     # With local storage, Milvus 2.5.8 crashes when it loads its default kind of index.
     kind = {"index_type": "Trie"} if utility.get_server_version().lstrip("v").startswith("2.5") else None
     collection.create_index("name", kind, index_name="by_name", timeout=PATIENCE)
-    utility.create_alias("birds", "fowl")
     collection.load(timeout=PATIENCE)
     # Not flushed: a backup has to see to that itself.
     collection.insert(rows(range(2100, 2110)))
     collection.delete("id in [2000]")
+    # Last, so that the collection is in the cache of Milvus 2.6 without its alias.
+    utility.create_alias("birds", "fowl")
 
 
 def keyed():
@@ -312,7 +314,7 @@ def contents(collection, field):
 
 
 def drop(using, name):
-    for alias in utility.list_aliases(name, using=using):
+    for alias in list_aliases(using, name, using):
         utility.drop_alias(alias, using=using)
     utility.drop_collection(name, using=using)
 
@@ -332,7 +334,7 @@ def main():
         db.drop_database("aviary")
     elif what == "aliases":
         using, name = rest[0].split(".")
-        print(json.dumps(list(utility.list_aliases(name, using=using))))
+        print(json.dumps(list_aliases(using, name, using)))
     elif what == "turns":
         turns(rest[0])
     elif what == "fill":
@@ -350,7 +352,8 @@ def main():
         names = [f"{using}.{name}" for using in ("default", "aviary") for name in utility.list_collections(using=using)]
         print(json.dumps(sorted(names)))
     elif what == "imports":
-        for task in utility.list_bulk_insert_tasks():
+        # Later releases list their imports without IDs.
+        for task in (task for task in utility.list_bulk_insert_tasks() if task.task_id):
             print(utility.get_bulk_insert_state(task.task_id).state_name)
     elif what == "rbac":
         rbac(rest[0])

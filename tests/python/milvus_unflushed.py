@@ -13,7 +13,7 @@ from datetime import datetime, timezone
 
 from milvus_rows import retry
 from milvus_session import PATIENCE
-from pymilvus import Collection, CollectionSchema, DataType, FieldSchema, connections
+from pymilvus import Collection, CollectionSchema, DataType, FieldSchema, connections, utility
 
 SCALARS = {
     "flag": (DataType.BOOL, lambda n: n % 3 == 0),
@@ -101,7 +101,7 @@ def write(path):
     generated, record["generated"] = write_generated()
     generated.drop(timeout=PATIENCE)
 
-    # The history counts a release as the first step of a drop.
+    # Before Milvus 2.6, the history counts a release as the first step of a drop.
     birds.collection.release(timeout=PATIENCE)
     birds.write("upsert", range(25, 35), version=3000)
     birds.collection.drop(timeout=PATIENCE)
@@ -119,8 +119,17 @@ def read(collection, partition=None):
     return rows
 
 
+def announces_drops() -> bool:
+    return not utility.get_server_version().lstrip("v").startswith(("2.3", "2.4", "2.5"))
+
+
 def compare(name, expected):
     collection = Collection(name)
+    # Milvus 2.6 announces the beginning of a drop. So the release of `birds` is no part of it, and is restored.
+    if name == "birds" and announces_drops():
+        assert utility.load_state(name).name == "NotLoad", f"{name} was released before its drop"
+        collection.load(timeout=PATIENCE)
+
     if "owner" in expected[0]:
         found = [{**row, "vector": list(row["vector"][0])} for row in read(collection)]
         assert all(collection.query(f"owner == {row['owner']}") for row in expected), "a row is in a wrong partition"

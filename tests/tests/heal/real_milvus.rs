@@ -182,8 +182,9 @@ impl Deployment {
 
         self.milvus = None;
         let sessions = "etcdctl get --prefix --keys-only by-dev/meta/session/";
+        let has_no_lease = |key: &str| ["by-dev/meta/session/id", "by-dev/meta/session/version"].contains(&key);
         self.machine
-            .poll("the sessions expire", || Ok(self.machine.run(sessions)?.trim() == "by-dev/meta/session/id"))?;
+            .poll("the sessions expire", || Ok(self.machine.run(sessions)?.split_whitespace().all(has_no_lease)))?;
         println!("{}", self.machine.run_expecting(command, "Next: start Milvus")?);
         Ok(())
     }

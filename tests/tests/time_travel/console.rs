@@ -69,7 +69,8 @@ impl World {
 fn heavy_a_drop_in_a_real_milvus_is_found_in_the_browser_and_the_shown_commands_undo_it() -> Result<()> {
     let world = World::new("")?;
     let up = up_after_a_gap(&world)?;
-    let milvus = Milvus::start(&world.path("milvus"), &world.place, "127.0.0.1:2379")?;
+    let start_milvus = || Milvus::start(&world.path("milvus"), &world.place, "127.0.0.1:2379");
+    let mut milvus = start_milvus()?;
     milvus.session("create", "birds")?;
     milvus.session("small", "fish")?;
     let recorded = milvus.session("digest", "birds")?;
@@ -96,6 +97,12 @@ fn heavy_a_drop_in_a_real_milvus_is_found_in_the_browser_and_the_shown_commands_
     let words =
         output(&mut world.shell(&format!("printf '%s|' {}", shown["quoted"].as_str().context("a command")?)), 0)?.0;
     has_all(&words, &[&format!("|--collections=default.{HOSTILE}|")])?;
+
+    // The browser has stopped the store for longer than the sessions of a later Milvus last.
+    if peers::milvus_home().is_some() {
+        milvus.kill9()?;
+        milvus = start_milvus()?;
+    }
     undo(&world, milvus, &serde_json::from_value(shown["commands"].clone())?, &recorded)
 }
 

@@ -4,7 +4,7 @@ use anyhow::{Context, Result};
 use eyrie_test_support::assert_says;
 use eyrie_tests::binaries::source_dir;
 use eyrie_tests::files::{commands, files};
-use eyrie_tests::milvus::{Milvus, Storage};
+use eyrie_tests::milvus::{Milvus, Storage, has_woodpecker};
 use eyrie_tests::store::Setup;
 use serde_json::{Value, json};
 
@@ -76,7 +76,10 @@ fn history_shows_the_drop(world: &World) -> Result<i64> {
     assert_says!(world.run("history --collection draft")?, "collection_dropped", "final");
     let drops = world.json("history --collection birds --kind dropped")?;
     let before = drops[0]["before_revision"].as_i64().context("a revision")?;
-    assert_eq!((drops.len(), &drops[0]["revision"]), (1, &json!(before + 1)));
+    let dropped_at = drops[0]["revision"].as_i64().context("a revision")?;
+    assert_eq!(drops.len(), 1);
+    // From Milvus 2.6 on, a drop has steps before the collection is marked as dropped.
+    assert!(if has_woodpecker() { before < dropped_at } else { before + 1 == dropped_at }, "{}", drops[0]);
     for to in ["latest", "live"] {
         let said = world.run(&format!("diff --at {before} --to {to}"))?;
         assert_says!(said, "diff_has_drop", "birds", "3,000");
