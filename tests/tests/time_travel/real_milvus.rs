@@ -79,7 +79,7 @@ fn history_shows_the_drop(world: &World) -> Result<i64> {
     let dropped_at = drops[0]["revision"].as_i64().context("a revision")?;
     assert_eq!(drops.len(), 1);
     // From Milvus 2.6 on, a drop has steps before the collection is marked as dropped.
-    assert!(if has_woodpecker() { before < dropped_at } else { before + 1 == dropped_at }, "{}", drops[0]);
+    assert!(if has_woodpecker() { before + 1 < dropped_at } else { before + 1 == dropped_at }, "{}", drops[0]);
     for to in ["latest", "live"] {
         let said = world.run(&format!("diff --at {before} --to {to}"))?;
         assert_says!(said, "diff_has_drop", "birds", "3,000");

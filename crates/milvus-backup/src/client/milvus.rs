@@ -153,16 +153,18 @@ impl Milvus {
         &self,
         name: &str,
         repeat: Repeat,
+        database: &str,
         request: Q,
     ) -> Result<Q::Response> {
-        self.call_as(name, repeat, request).await
+        self.call_as(name, repeat, database, request).await
     }
 
-    /// Makes a call, and decodes its response as an `R`.
+    /// Makes a call, and decodes its response as an `R`. `database` is empty if the call concerns none.
     pub(super) async fn call_as<R: prost::Message + Default + WithStatus>(
         &self,
         name: &str,
         repeat: Repeat,
+        database: &str,
         request: impl Unary,
     ) -> Result<R> {
         let mut answer = R::default();
@@ -170,7 +172,7 @@ impl Milvus {
             answer = unary::decode(bytes)?;
             Ok(answer.status())
         };
-        self.attempts(name, repeat, Call::new(request), &mut receive).await?;
+        self.attempts(name, repeat, database, Call::new(request), &mut receive).await?;
         Ok(answer)
     }
 
@@ -180,6 +182,7 @@ impl Milvus {
         &self,
         name: &str,
         repeat: Repeat,
+        database: &str,
         request: Call,
         receive: &mut (dyn FnMut(Bytes) -> std::result::Result<pb::Status, Status> + Send),
     ) -> Result<()> {
@@ -190,6 +193,11 @@ impl Milvus {
             if let Some(login) = &self.login {
                 asked.metadata_mut().insert("authorization", login.clone());
             }
+            // Milvus checks privileges in the database of this header, whichever database the request names.
+            if let (false, Ok(database)) = (database.is_empty(), AsciiMetadataValue::try_from(database)) {
+                asked.metadata_mut().insert("dbname", database);
+            }
+
             let sent = unary::send(self.channel.clone(), asked, MILVUS_ANSWER_LEN_MAX);
             let sent = tokio::time::timeout(MILVUS_CALL_LIMIT, sent).await;
             let sent = sent.unwrap_or_else(|_| Err(Status::deadline_exceeded("request timed out")));
@@ -303,7 +311,7 @@ impl Milvus {
         let CollectionName { database: db_name, name: old_name } = collection.clone();
         let new_db_name = db_name.clone();
         let request = pb::RenameCollectionRequest { db_name, old_name, new_name: new_name.to_owned(), new_db_name };
-        self.call("rename_collection", Repeat::Write, request).await.map(drop)
+        self.call("rename_collection", Repeat::Write, &collection.database, request).await.map(drop)
     }
 }
 
@@ -325,12 +333,14 @@ impl WithStatus for pb::GetReplicateInfoResponse {
     }
 }
 
-/// Declares the calls: retry policy, request and response type.
+/// Declares calls: how to find their database, and for each its retry policy, request and response type.
 macro_rules! calls {
-    ($($repeat:ident $name:ident($request:ident) -> $answer:ident;)*) => {
+    (in $find_database:expr; $($repeat:ident $name:ident($request:ident) -> $answer:ident;)*) => {
         impl Milvus {
             $(pub(crate) async fn $name(&self, request: pb::$request) -> Result<pb::$answer> {
-                self.call(stringify!($name), Repeat::$repeat, request).await
+                let find_database: fn(&pb::$request) -> &str = $find_database;
+                let database = find_database(&request).to_owned();
+                self.call(stringify!($name), Repeat::$repeat, &database, request).await
             })*
         }
     };
@@ -358,10 +368,31 @@ answers! {
 }
 
 calls! {
+    in |_| "";
     Read get_version(GetVersionRequest) -> GetVersionResponse;
     Read alloc_timestamp(AllocTimestampRequest) -> AllocTimestampResponse;
     Read list_databases(ListDatabasesRequest) -> ListDatabasesResponse;
     Write create_database(CreateDatabaseRequest) -> Status;
+    Read run_analyzer(RunAnalyzerRequest) -> RunAnalyzerResponse;
+    Read flush_all(FlushAllRequest) -> FlushAllResponse;
+    Read get_flush_all_state(GetFlushAllStateRequest) -> GetFlushAllStateResponse;
+    Read get_export_snapshot_state(GetExportSnapshotStateRequest) -> GetExportSnapshotStateResponse;
+    Read get_restore_snapshot_state(GetRestoreSnapshotStateRequest) -> GetRestoreSnapshotStateResponse;
+    Read get_import_state(GetImportStateRequest) -> GetImportStateResponse;
+    Read list_cred_users(ListCredUsersRequest) -> ListCredUsersResponse;
+    Write create_role(CreateRoleRequest) -> Status;
+    Write operate_user_role(OperateUserRoleRequest) -> Status;
+    Read select_role(SelectRoleRequest) -> SelectRoleResponse;
+    Write operate_privilege(OperatePrivilegeRequest) -> Status;
+    Read select_grant(SelectGrantRequest) -> SelectGrantResponse;
+    Read backup_rbac(BackupRbacRequest) -> BackupRbacResponse;
+    Write restore_rbac(RestoreRbacRequest) -> Status;
+    Read get_replicate_configuration(GetReplicateConfigurationRequest) -> GetReplicateConfigurationResponse;
+    Read get_replicate_info(GetReplicateInfoRequest) -> GetReplicateInfoResponse;
+}
+
+calls! {
+    in |request| &request.db_name;
     Read describe_database(DescribeDatabaseRequest) -> DescribeDatabaseResponse;
     Read show_collections(ShowCollectionsRequest) -> ShowCollectionsResponse;
     Read has_collection(HasCollectionRequest) -> BoolResponse;
@@ -391,31 +422,15 @@ calls! {
     Read list_aliases(ListAliasesRequest) -> ListAliasesResponse;
     Write create_alias(CreateAliasRequest) -> Status;
     Write alter_alias(AlterAliasRequest) -> Status;
-    Read run_analyzer(RunAnalyzerRequest) -> RunAnalyzerResponse;
     Read flush(FlushRequest) -> FlushResponse;
     Read get_flush_state(GetFlushStateRequest) -> GetFlushStateResponse;
-    Read flush_all(FlushAllRequest) -> FlushAllResponse;
-    Read get_flush_all_state(GetFlushAllStateRequest) -> GetFlushAllStateResponse;
     Read get_persistent_segment_info(GetPersistentSegmentInfoRequest) -> GetPersistentSegmentInfoResponse;
     Write create_snapshot(CreateSnapshotRequest) -> Status;
     Write drop_snapshot(DropSnapshotRequest) -> Status;
     Read describe_snapshot(DescribeSnapshotRequest) -> DescribeSnapshotResponse;
     Write export_snapshot(ExportSnapshotRequest) -> ExportSnapshotResponse;
-    Read get_export_snapshot_state(GetExportSnapshotStateRequest) -> GetExportSnapshotStateResponse;
     Write restore_external_snapshot(RestoreExternalSnapshotRequest) -> RestoreExternalSnapshotResponse;
-    Read get_restore_snapshot_state(GetRestoreSnapshotStateRequest) -> GetRestoreSnapshotStateResponse;
     Write import(ImportRequest) -> ImportResponse;
-    Read get_import_state(GetImportStateRequest) -> GetImportStateResponse;
-    Read list_cred_users(ListCredUsersRequest) -> ListCredUsersResponse;
-    Write create_role(CreateRoleRequest) -> Status;
-    Write operate_user_role(OperateUserRoleRequest) -> Status;
-    Read select_role(SelectRoleRequest) -> SelectRoleResponse;
-    Write operate_privilege(OperatePrivilegeRequest) -> Status;
-    Read select_grant(SelectGrantRequest) -> SelectGrantResponse;
-    Read backup_rbac(BackupRbacRequest) -> BackupRbacResponse;
-    Write restore_rbac(RestoreRbacRequest) -> Status;
-    Read get_replicate_configuration(GetReplicateConfigurationRequest) -> GetReplicateConfigurationResponse;
-    Read get_replicate_info(GetReplicateInfoRequest) -> GetReplicateInfoResponse;
 }
 
 fn config(settings: &MilvusSettings, address: Address) -> Result<Config> {

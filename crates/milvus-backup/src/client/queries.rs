@@ -81,7 +81,8 @@ impl QueryTarget<'_> {
     pub async fn read_rows(&self, expr: &str, field: &str) -> Result<(Vec<Vec<u8>>, QueryPeriod)> {
         let from = self.milvus.read_clock().await?;
         let request = self.build_request(expr, field, from);
-        let results: EncodedResults = self.milvus.call_as("query", Repeat::Read, request).await?;
+        let database = request.db_name.clone();
+        let results: EncodedResults = self.milvus.call_as("query", Repeat::Read, &database, request).await?;
         Ok((results.columns, QueryPeriod { from, to: self.milvus.read_clock().await? }))
     }
 

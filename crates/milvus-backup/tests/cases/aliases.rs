@@ -1,11 +1,7 @@
 //! Aliases of restored and replaced collections.
 
-use std::sync::mpsc;
-
-use eyrie_milvus::logical::BackupName;
-use eyrie_milvus_backup::create::{self, Format};
+use eyrie_milvus_backup::create::Format;
 use eyrie_milvus_backup::restore::Options;
-use eyrie_object_storage::progress::{Event, Reporter};
 use eyrie_test_support::assert_says;
 use futures::TryStreamExt;
 
@@ -84,17 +80,10 @@ async fn a_moved_alias_is_restored_to_the_collection_that_had_it_last() {
 async fn a_user_who_may_not_list_aliases_gets_those_of_the_cache_and_a_warning() {
     let world = world_with_aliases("v2.6.20", Format::Binlog).await;
     world.fake_milvus.denies_listing_aliases();
-    let (sender, warnings) = mpsc::channel();
-    let reporter = Reporter::new(move |event| {
-        if let Event::Warning(text) = event {
-            sender.send(text).unwrap();
-        }
-    });
 
-    let options = create::Options { name: Some(BackupName::parse("two").unwrap()), ..create::Options::default() };
-    create::create(&world.clients, &world.settings, &options, &reporter).await.unwrap();
+    let warnings = world.collect_warnings("two", "").await;
 
-    assert_says!(warnings.try_iter().collect::<String>(), "aliases_may_be_outdated", "default.birds");
+    assert_says!(warnings, "aliases_may_be_outdated", "default.birds");
     world.fake_milvus.drop_aliases();
     assert!(world.restore("two", &suffix("_r")).await.unwrap().failed.is_empty());
     assert_eq!(world.fake_milvus.resolve("old"), Some(world.fake_milvus.stored("birds_r").0));

@@ -1,14 +1,14 @@
 //! The environment of the tests: a fake Milvus, storage with fault injection, and the REST API.
 
 use eyrie_milvus::logical::meta_files::{BACKUP, COLLECTION, FULL, PARTITION, SEGMENT};
-use eyrie_milvus::logical::{BackupName, MetaFiles, Renames};
+use eyrie_milvus::logical::{BackupName, Filter, MetaFiles, Renames};
 use eyrie_milvus_backup::config::{ConfigSources, Settings, read};
 use eyrie_milvus_backup::create::{self, Options};
 use eyrie_milvus_backup::restore;
 use eyrie_milvus_backup::store::{State, Store};
 use eyrie_milvus_backup::{Clients, Milvus, server, verify};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
-use eyrie_object_storage::progress::Reporter;
+use eyrie_object_storage::progress::{Event, Reporter};
 use eyrie_object_storage::testing::faults::FaultInjector;
 use futures::TryStreamExt;
 
@@ -63,6 +63,21 @@ impl World {
     pub(crate) async fn create(&self, name: &str) -> eyrie_milvus_backup::Result<create::Created> {
         let options = Options { name: Some(BackupName::parse(name).unwrap()), ..Options::default() };
         create::create(&self.clients, &self.settings, &options, &Reporter::none()).await
+    }
+
+    /// Takes a backup of what `filter` selects, and returns its warnings.
+    pub(crate) async fn collect_warnings(&self, name: &str, filter: &str) -> String {
+        let (sender, warnings) = std::sync::mpsc::channel();
+        let reporter = Reporter::new(move |event| {
+            if let Event::Warning(text) = event {
+                sender.send(text).unwrap();
+            }
+        });
+
+        let (name, filter) = (Some(BackupName::parse(name).unwrap()), Filter::parse(filter).unwrap());
+        let options = Options { name, filter, ..Options::default() };
+        create::create(&self.clients, &self.settings, &options, &reporter).await.unwrap();
+        warnings.try_iter().collect()
     }
 
     pub(crate) async fn restore(

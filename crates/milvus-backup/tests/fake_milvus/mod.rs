@@ -120,6 +120,7 @@ struct State {
     requires_vector_folders: bool,
     refuses_indexes: bool,
     rbac: pb::RbacMeta,
+    admins: Vec<pb::UserEntity>,
     english_tokens: BTreeMap<String, Vec<u32>>,
 }
 

@@ -1,6 +1,7 @@
 //! Roles and grants of the fake Milvus, with the refusals of Milvus 2.6.3.
 
 use eyrie_api::milvus as pb;
+use tonic::{Request, Status};
 
 use super::aliases::refusal;
 use super::{FakeMilvus, ok};
@@ -8,7 +9,20 @@ use super::{FakeMilvus, ok};
 /// The privileges that it knows, besides `*`.
 const PRIVILEGES: [&str; 2] = ["Query", "Search"];
 
+/// Milvus looks for the user's privileges in the database of the header `dbname` (observed with 2.6.20).
+pub(super) fn check_database_header<T>(request: &Request<T>, database: &str) -> Result<(), Status> {
+    match request.metadata().get("dbname") {
+        Some(header) if header == database => Ok(()),
+        _ => Err(Status::permission_denied("permission deny in the `default` database")),
+    }
+}
+
 impl FakeMilvus {
+    /// Gives a user the role `admin`.
+    pub(crate) fn add_admin(&self, name: &str) {
+        self.state.lock().unwrap().admins.push(pb::UserEntity { name: name.into() });
+    }
+
     /// Replaces all roles by one with these privileges on all collections.
     pub(crate) fn set_role(&self, name: &str, privileges: &[&str]) {
         let role = pb::RoleEntity { name: name.into() };

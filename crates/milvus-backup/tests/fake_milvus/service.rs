@@ -6,6 +6,7 @@ use eyrie_api::milvus as pb;
 use eyrie_api::milvus::milvus_service_server::MilvusService;
 use tonic::{Request, Response};
 
+use super::rbac::check_database_header;
 use super::{Answer, Collection, Deleted, FakeMilvus, SegmentList, ok};
 
 /// Time of the FlushAll, in base 36 as in Milvus's WAL.
@@ -57,6 +58,7 @@ impl MilvusService for FakeMilvus {
         request: Request<pb::DescribeCollectionRequest>,
     ) -> Answer<pb::DescribeCollectionResponse> {
         self.meet().await?;
+        check_database_header(&request, &request.get_ref().db_name)?;
         let collection = found!(self, &request.get_ref().collection_name, DescribeCollectionResponse);
         Ok(Response::new(pb::DescribeCollectionResponse {
             collection_id: collection.id,
@@ -236,10 +238,20 @@ impl MilvusService for FakeMilvus {
         Ok(Response::new(self.operate_now(request.into_inner(), has_login)))
     }
 
-    async fn select_role(&self, _: Request<pb::SelectRoleRequest>) -> Answer<pb::SelectRoleResponse> {
+    async fn select_role(&self, request: Request<pb::SelectRoleRequest>) -> Answer<pb::SelectRoleResponse> {
         self.meet().await?;
-        let roles = self.state.lock().unwrap().rbac.roles.clone();
-        let results = roles.into_iter().map(|role| pb::RoleResult { role: Some(role), users: Vec::new() }).collect();
+        let state = self.state.lock().unwrap();
+        let results = match request.into_inner().role {
+            Some(role) if role.name == "admin" => {
+                vec![pb::RoleResult { role: Some(role), users: state.admins.clone() }]
+            }
+            _ => state
+                .rbac
+                .roles
+                .iter()
+                .map(|role| pb::RoleResult { role: Some(role.clone()), users: Vec::new() })
+                .collect(),
+        };
         Ok(Response::new(pb::SelectRoleResponse { status: Some(ok()), results }))
     }
 

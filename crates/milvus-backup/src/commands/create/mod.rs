@@ -45,7 +45,7 @@ use self::index_extra::{IndexExtra, unless_needed};
 use self::metadata::there;
 pub(crate) use self::metadata::{complete, put_meta_files, random_id};
 use self::segments::Copied;
-use self::selection::wanted;
+use self::selection::{wanted, warn_of_hidden_collections};
 use crate::client::gc;
 use crate::client::milvus::Milvus;
 use crate::client::rest::Rest;
@@ -183,6 +183,7 @@ pub async fn create(clients: &Clients, settings: &Settings, options: &Options, r
     let Clients { milvus, storage, store } = clients;
     let name = options.name.clone().unwrap_or_else(name_of_now);
     let (databases, wanted, external) = wanted(milvus, &options.filter).await?;
+    warn_of_hidden_collections(milvus, settings.milvus.user.as_deref(), &options.filter, reporter).await;
     for name in external {
         reporter.info(format!("skipping {name}: it is an external collection, whose rows are not stored in Milvus"));
     }

@@ -1,6 +1,8 @@
 //! Selects the databases and collections to back up.
 
+use eyrie_api::milvus as pb;
 use eyrie_milvus::logical::{CollectionName, Filter};
+use eyrie_object_storage::progress::Reporter;
 
 use crate::client::milvus::{Milvus, Version};
 use crate::{Error, ErrorKind, Result};
@@ -42,6 +44,28 @@ pub(super) async fn wanted(
         collections.retain(|name| !external.contains(name));
     }
     Ok((databases, collections, external))
+}
+
+/// Warns if the filter may select collections that Milvus does not list for this user.
+pub(super) async fn warn_of_hidden_collections(
+    milvus: &Milvus,
+    user: Option<&str>,
+    filter: &Filter,
+    reporter: &Reporter,
+) {
+    let Some(user) = user.filter(|user| *user != "root" && filter.has_wildcard()) else { return };
+
+    // Milvus answers this for every admin, so a refusal also means that the user is none.
+    let role = Some(pb::RoleEntity { name: "admin".into() });
+    let selected = milvus.select_role(pb::SelectRoleRequest { role, include_user_info: true }).await;
+    let mut admins = selected.iter().flat_map(|selected| &selected.results).flat_map(|result| &result.users);
+
+    if !admins.any(|admin| admin.name == user) {
+        reporter.warn(format!(
+            "collections may be left out: Milvus hides the collections on which the user {user} has no privilege. To \
+             be sure, give {user} the role admin, or name each collection with --filter"
+        ));
+    }
 }
 
 /// First version with external collections.

@@ -113,6 +113,11 @@ impl Filter {
         self.databases.is_empty()
     }
 
+    /// Whether the filter selects collections that it does not name.
+    pub fn has_wildcard(&self) -> bool {
+        self.is_empty() || self.databases.values().any(Option::is_none)
+    }
+
     /// Whether the collection is selected.
     pub fn has(&self, name: &CollectionName) -> bool {
         match self.databases.get(&name.database) {
