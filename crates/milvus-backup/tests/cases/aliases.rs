@@ -1,7 +1,8 @@
 //! Aliases of restored and replaced collections.
 
+use eyrie_milvus::logical::BackupName;
 use eyrie_milvus_backup::create::Format;
-use eyrie_milvus_backup::restore::Options;
+use eyrie_milvus_backup::restore::{self, Options};
 use eyrie_test_support::assert_says;
 use futures::TryStreamExt;
 
@@ -87,4 +88,15 @@ async fn a_user_who_may_not_list_aliases_gets_those_of_the_cache_and_a_warning()
     world.fake_milvus.drop_aliases();
     assert!(world.restore("two", &suffix("_r")).await.unwrap().failed.is_empty());
     assert_eq!(world.fake_milvus.resolve("old"), Some(world.fake_milvus.stored("birds_r").0));
+}
+
+#[tokio::test]
+async fn a_target_name_that_is_an_alias_is_refused_by_the_dry_run() {
+    let world = world_with_aliases("v2.6.20", Format::Binlog).await;
+    world.fake_milvus.set_alias("birds_r", "birds");
+
+    let name = BackupName::parse("one").unwrap();
+    let error = restore::plan(&world.clients, &world.settings, &name, &suffix("_r")).await.unwrap_err();
+
+    assert_says!(error.what, "target_is_an_alias", "default.birds_r", "birds");
 }

@@ -83,9 +83,15 @@ impl fmt::Display for CollectionPlan {
             let target = &collection.target;
             match collection.action {
                 TargetAction::Create => writeln!(f, "  creates {target}")?,
-                TargetAction::Replace => writeln!(f, "  replaces {target}, after the new collection is verified")?,
+                TargetAction::Replace => {
+                    writeln!(f, "  replaces {target}, after the new collection is verified")?;
+                    writeln!(f, "  moves the present aliases of {target} to the new collection")?;
+                }
                 TargetAction::AddPartition => writeln!(f, "  adds the partition to {target}")?,
                 TargetAction::Resume => writeln!(f, "  completes an interrupted restore of {target}")?,
+            }
+            if !collection.aliases.is_empty() {
+                writeln!(f, "  assigns the listed aliases, except those that another collection has now")?;
             }
             match collection.load {
                 true => writeln!(f, "  loads, counts and searches the rows")?,

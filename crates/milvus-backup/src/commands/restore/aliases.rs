@@ -9,9 +9,17 @@ use eyrie_milvus::logical::CollectionName;
 
 use super::Run;
 use super::plan::Item;
+use crate::client::milvus::Milvus;
 use crate::client::request;
 use crate::repository::journal::Journal;
-use crate::{ErrorKind, Result};
+use crate::{Error, ErrorKind, Result};
+
+/// The outcome of assigning an alias.
+pub(super) enum Assignment {
+    Done,
+    /// The name leads to another collection, as this message says.
+    Declined(String),
+}
 
 impl Run<'_> {
     /// Moves all aliases of a replaced collection to `target`.
@@ -29,7 +37,10 @@ impl Run<'_> {
         let aliases: BTreeSet<&String> = item.collection.aliases.iter().chain(&of_replaced).collect();
         for alias in aliases {
             match self.assign_alias(target, alias).await {
-                Ok(()) => {}
+                Ok(Assignment::Done) => self.reporter.info(format!("the alias {alias} points to {target}")),
+                // A copy under another name is not expected to get the aliases of its original.
+                Ok(Assignment::Declined(why)) if item.source != *target => self.reporter.info(why),
+                Ok(Assignment::Declined(why)) => self.reporter.warn(why),
                 Err(failure) if failure.kind == ErrorKind::Refused && !of_replaced.contains(alias) => {
                     self.reporter.warn(format!("the alias {alias} was not assigned to {target}: {}", failure.line()));
                 }
@@ -44,16 +55,16 @@ impl Run<'_> {
     }
 
     /// Creates an alias, or takes it from a dropped collection. One that leads to another collection stays there.
-    pub(super) async fn assign_alias(&self, target: &CollectionName, alias: &str) -> Result<()> {
+    pub(super) async fn assign_alias(&self, target: &CollectionName, alias: &str) -> Result<Assignment> {
         let create = request!(target, CreateAliasRequest { alias: alias.to_owned() });
         let refusal = match self.milvus.create_alias(create).await {
             Err(failure) if failure.kind == ErrorKind::Refused => failure,
-            result => return result.map(drop),
+            result => return result.map(|_| Assignment::Done),
         };
 
         let by_alias = CollectionName::new(&target.database, alias);
         let owner = match self.milvus.collection(&by_alias).await {
-            Ok(described) => described.collection_id,
+            Ok(described) => described,
             // The error for a missing collection differs between releases.
             Err(failure) => {
                 if self.milvus.has_collection(request!(by_alias, HasCollectionRequest {})).await?.value {
@@ -61,14 +72,29 @@ impl Run<'_> {
                 }
                 let altered =
                     self.milvus.alter_alias(request!(target, AlterAliasRequest { alias: by_alias.name })).await;
-                return altered.map(drop).map_err(|failure| failure.context(refusal.line()));
+                return altered.map(|_| Assignment::Done).map_err(|failure| failure.context(refusal.line()));
             }
         };
 
-        if owner != self.milvus.collection(target).await?.collection_id {
-            self.reporter
-                .info(format!("the alias {alias} was not assigned to {target}: another collection has this alias"));
+        if owner.collection_id == self.milvus.collection(target).await?.collection_id {
+            return Ok(Assignment::Done);
         }
-        Ok(())
+
+        let owner = owner.schema.unwrap_or_default().name;
+        Ok(Assignment::Declined(if owner == alias {
+            format!("the alias {alias} was not assigned to {target}: a collection has this name")
+        } else {
+            format!("the alias {alias} still points to {owner}, not to {target}. To move the alias, call alter_alias")
+        }))
     }
+}
+
+/// Fails if a name that no collection has is an alias, under which Milvus would create no collection.
+pub(super) async fn refuse_alias(milvus: &Milvus, name: &CollectionName) -> Result<()> {
+    // The error for a missing collection differs between releases.
+    let Ok(owner) = milvus.collection(name).await else { return Ok(()) };
+
+    // The response's own `collection_name` repeats the request in Milvus 2.6.
+    let what = format!("{name} is an alias of the collection {}", owner.schema.unwrap_or_default().name);
+    Err(Error::new(ErrorKind::Exists, what).advise("restore under another name, or drop the alias"))
 }

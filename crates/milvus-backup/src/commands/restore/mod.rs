@@ -283,6 +283,9 @@ async fn decided(
             let what = format!("{} is being restored by {writer}; nothing was changed", item.target);
             return Err(Error::new(ErrorKind::Exists, what));
         }
+        if !there && !options.skip_create_collection {
+            aliases::refuse_alias(milvus, &item.target).await?;
+        }
         let earlier = if there { find_progress(milvus, item, &journal, options).await? } else { Begun::Nothing };
         let is_replacing = journal.head().is_some_and(|head| head.target != item.target.to_string());
         item.action = match (there, options.skip_create_collection, options.drop_exist_collection) {

@@ -9,6 +9,7 @@ use super::import::{StagedRestore, taken_meanwhile};
 use super::progress::{Replaced, Verified};
 use crate::client::request;
 use crate::client::search::release;
+use crate::commands::restore::aliases::Assignment;
 use crate::commands::restore::import::REST_IMPORTS;
 use crate::commands::restore::left_to_do::LeftToDo;
 use crate::commands::restore::swap::Swap;
@@ -42,11 +43,7 @@ impl StagedRestore<'_> {
     }
 
     /// Takes the aliases of the replaced collection, and its own unless they lead elsewhere. Returns all that it has.
-    pub(super) async fn move_aliases(
-        &self,
-        verified: &Verified,
-        replaced: Option<&CollectionName>,
-    ) -> Result<Vec<String>> {
+    pub(super) async fn move_aliases(&self, replaced: Option<&CollectionName>) -> Result<Vec<String>> {
         let (milvus, target) = (&self.milvus.clients.milvus, &self.job.target);
         if let Some(replaced) = replaced {
             self.run().take_aliases(replaced, target).await?;
@@ -55,18 +52,14 @@ impl StagedRestore<'_> {
         let mut aliases = BTreeSet::new();
         for alias in &self.job.source.backup.aliases {
             match self.run().assign_alias(target, alias).await {
+                Ok(Assignment::Done) => {
+                    aliases.insert(alias.clone());
+                }
+                Ok(Assignment::Declined(why)) => self.reporter.warn(why),
                 Err(failure) if failure.kind == ErrorKind::Refused => {
                     self.reporter.warn(format!("the alias {alias} was not assigned to {target}: {}", failure.line()));
-                    continue;
                 }
-                assigned => assigned?,
-            }
-            let owner = milvus.collection(&CollectionName::new(&target.database, alias)).await?;
-            if owner.collection_id == verified.collection_id {
-                aliases.insert(alias.clone());
-            } else {
-                let owner = owner.schema.unwrap_or_default().name;
-                self.reporter.warn(format!("the alias {alias} still points to {owner}, not to {target}"));
+                Err(failure) => return Err(failure),
             }
         }
         aliases.extend(milvus.aliases(target, self.reporter).await?);

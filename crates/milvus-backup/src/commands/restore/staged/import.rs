@@ -125,7 +125,7 @@ impl<'r> StagedRestore<'r> {
         left.0.extend(grants::give(milvus, target, &self.progress.grants).await?);
         let replaced_id = self.progress.replaced.as_ref().map(|replaced| replaced.collection_id);
         outcome.replaced = find_replaced(milvus, target, replaced_id).await?;
-        outcome.aliases = self.move_aliases(&verified, outcome.replaced.as_ref()).await?;
+        outcome.aliases = self.move_aliases(outcome.replaced.as_ref()).await?;
         if let Some(replaced) = &outcome.replaced {
             let moved = grants::finish_swap(milvus, replaced, target).await;
             left.record(&format!("move the grants on {replaced} to {target}"), moved)?;

@@ -152,12 +152,8 @@ impl RunningMilvus {
         let found = self.find(job).await?;
         let state = progress.state(job, &found);
 
-        if found.target_id.is_none()
-            && !self.collection_ids(&target.database).await?.is_empty()
-            && let Ok(owner) = milvus.collection(target).await
-        {
-            let what = format!("{target} is an alias of the collection {}", owner.collection_name);
-            return Err(Error::new(ErrorKind::Exists, what).advise("restore under another name, or drop the alias"));
+        if found.target_id.is_none() && !self.collection_ids(&target.database).await?.is_empty() {
+            super::aliases::refuse_alias(milvus, target).await?;
         }
         // This also comes before the advice to drop an existing partition, which would be lost for nothing.
         if matches!(state, TargetState::LacksPartition | TargetState::PartitionTaken)
