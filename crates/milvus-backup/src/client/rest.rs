@@ -52,6 +52,11 @@ impl Rest {
         if let Some((user, password)) = &self.login {
             request = request.bearer_auth(format!("{user}:{}", password.reveal()));
         }
+        // For some calls, Milvus checks privileges in the database of this header, and ignores that of the body.
+        if let Some(database) = body["dbName"].as_str() {
+            request = request.header("DB-Name", database);
+        }
+
         let answer = request.body(body.to_string()).send().await;
         let answer = answer.map_err(|error| away(cause(error)))?;
         let status = answer.status();

@@ -119,7 +119,9 @@ impl Tasks {
         self.bucket.put(&key(&id), bytes(&record)).await?;
         let progress = Arc::<Progress>::default();
         let counted = progress.clone();
+        let (collected, warnings) = watch::channel(Vec::new());
         let reporter = Reporter::new(move |event| match event {
+            Event::Warning(text) => collected.send_modify(|all| all.push(text)),
             Event::Found { objects, .. } => drop(counted.total.fetch_add(objects, Ordering::Relaxed)),
             Event::Done { objects, .. } => drop(counted.done.fetch_add(objects, Ordering::Relaxed)),
             _ => {}
@@ -133,7 +135,10 @@ impl Tasks {
             let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else { return };
             runtime.block_on(async {
                 tokio::select! {
-                    result = run(reporter) => all.end(&mine, result).await,
+                    result = run(reporter) => {
+                        let warnings = warnings.borrow().clone();
+                        all.end(&mine, result.map(|data| add_warnings(data, warnings))).await;
+                    }
                     Ok(()) = stopped => {}
                 }
             });
@@ -324,4 +329,12 @@ fn server_key(server: &str) -> String {
 
 fn bytes(record: &Record) -> Vec<u8> {
     serde_json::to_vec(record).unwrap_or_default()
+}
+
+/// Adds the warnings of a task to its result, if it has any.
+fn add_warnings(mut data: Value, warnings: Vec<String>) -> Value {
+    if let Some(fields) = data.as_object_mut().filter(|_| !warnings.is_empty()) {
+        fields.insert("warnings".into(), warnings.into());
+    }
+    data
 }

@@ -26,20 +26,6 @@ async fn collection_without_its_vectors_is_reported_as_missing() {
 }
 
 #[tokio::test]
-async fn backup_by_a_user_who_may_not_see_every_collection_warns() {
-    let mut world = world().await;
-    world.fake_milvus.add("birds", &[(4, 0)]).await;
-    world.settings.milvus.user = Some("warden".into());
-
-    assert_says!(world.collect_warnings("all", "").await, "collections_may_be_hidden", "warden");
-    assert_says!(world.collect_warnings("database", "default.*").await, "collections_may_be_hidden", "warden");
-    assert_eq!(world.collect_warnings("named", "birds").await, "");
-
-    world.fake_milvus.add_admin("warden");
-    assert_eq!(world.collect_warnings("admin", "").await, "");
-}
-
-#[tokio::test]
 async fn existing_backup_without_vectors_fails_verification_and_drops_nothing() {
     let world = world().await;
     world.fake_milvus.add("birds", &[(4, 0)]).await;

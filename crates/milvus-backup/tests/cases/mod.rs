@@ -12,6 +12,7 @@ mod killed;
 mod milvus_3;
 mod moved;
 mod newer;
+mod privileges;
 mod recorded;
 mod replacement;
 mod sealed;

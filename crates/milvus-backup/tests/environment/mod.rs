@@ -67,17 +67,17 @@ impl World {
 
     /// Takes a backup of what `filter` selects, and returns its warnings.
     pub(crate) async fn collect_warnings(&self, name: &str, filter: &str) -> String {
-        let (sender, warnings) = std::sync::mpsc::channel();
+        let (collected, warnings) = tokio::sync::watch::channel(String::new());
         let reporter = Reporter::new(move |event| {
             if let Event::Warning(text) = event {
-                sender.send(text).unwrap();
+                collected.send_modify(|all| all.push_str(&text));
             }
         });
 
         let (name, filter) = (Some(BackupName::parse(name).unwrap()), Filter::parse(filter).unwrap());
         let options = Options { name, filter, ..Options::default() };
         create::create(&self.clients, &self.settings, &options, &reporter).await.unwrap();
-        warnings.try_iter().collect()
+        warnings.borrow().clone()
     }
 
     pub(crate) async fn restore(

@@ -121,6 +121,8 @@ struct State {
     refuses_indexes: bool,
     rbac: pb::RbacMeta,
     admins: Vec<pb::UserEntity>,
+    denied_database: Option<String>,
+    hidden_collection: Option<String>,
     english_tokens: BTreeMap<String, Vec<u32>>,
 }
 

@@ -18,6 +18,16 @@ pub(super) fn check_database_header<T>(request: &Request<T>, database: &str) -> 
 }
 
 impl FakeMilvus {
+    /// Adds a database in which the user has no privileges.
+    pub(crate) fn add_denied_database(&self, name: &str) {
+        self.state.lock().unwrap().denied_database = Some(name.into());
+    }
+
+    /// Leaves a collection out of the list, as for a user without privileges on it.
+    pub(crate) fn hide_collection(&self, name: &str) {
+        self.state.lock().unwrap().hidden_collection = Some(name.into());
+    }
+
     /// Gives a user the role `admin`.
     pub(crate) fn add_admin(&self, name: &str) {
         self.state.lock().unwrap().admins.push(pb::UserEntity { name: name.into() });

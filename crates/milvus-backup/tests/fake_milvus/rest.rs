@@ -2,6 +2,7 @@
 
 use axum::Router;
 use axum::extract::{RawQuery, State};
+use axum::http::HeaderMap;
 use axum::routing::{get, post};
 use eyrie_milvus::salvage::PrimaryKey;
 use futures::TryStreamExt;
@@ -162,8 +163,13 @@ async fn create(State(fake_milvus): State<FakeMilvus>, body: String) -> String {
     json!({ "code": 0, "data": { "jobId": task.to_string() } }).to_string()
 }
 
-async fn state(State(fake_milvus): State<FakeMilvus>, body: String) -> String {
+async fn state(State(fake_milvus): State<FakeMilvus>, headers: HeaderMap, body: String) -> String {
     let body: Value = serde_json::from_str(&body).unwrap();
+    // Milvus 2.6.20 takes the database of this call only from the header.
+    if headers.get("DB-Name").and_then(|name| name.to_str().ok()) != body["dbName"].as_str() {
+        return json!({ "code": 1800, "message": "permission deny in the `default` database" }).to_string();
+    }
+
     let job: i64 = body["jobId"].as_str().unwrap().parse().unwrap();
     if fake_milvus.state.lock().unwrap().withholds_import_states {
         return json!({ "code": 1, "message": "service not ready" }).to_string();

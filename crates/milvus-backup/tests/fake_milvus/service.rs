@@ -33,7 +33,9 @@ impl MilvusService for FakeMilvus {
 
     async fn list_databases(&self, _: Request<pb::ListDatabasesRequest>) -> Answer<pb::ListDatabasesResponse> {
         self.meet().await?;
-        Ok(Response::new(pb::ListDatabasesResponse { status: Some(ok()), db_names: vec!["default".into()] }))
+        let denied = self.state.lock().unwrap().denied_database.clone();
+        let db_names = ["default".into()].into_iter().chain(denied).collect();
+        Ok(Response::new(pb::ListDatabasesResponse { status: Some(ok()), db_names }))
     }
 
     async fn describe_database(
@@ -42,14 +44,26 @@ impl MilvusService for FakeMilvus {
     ) -> Answer<pb::DescribeDatabaseResponse> {
         self.meet().await?;
         let db_name = request.into_inner().db_name;
+        if self.state.lock().unwrap().denied_database.as_ref() == Some(&db_name) {
+            return Err(tonic::Status::permission_denied("PrivilegeDescribeDatabase: permission deny"));
+        }
         Ok(Response::new(pb::DescribeDatabaseResponse { status: Some(ok()), db_name, db_id: 1, ..Default::default() }))
     }
 
-    async fn show_collections(&self, _: Request<pb::ShowCollectionsRequest>) -> Answer<pb::ShowCollectionsResponse> {
+    async fn show_collections(
+        &self,
+        request: Request<pb::ShowCollectionsRequest>,
+    ) -> Answer<pb::ShowCollectionsResponse> {
         self.meet().await?;
         let state = self.state.lock().unwrap();
-        let (collection_names, collection_ids) =
-            state.collections.iter().map(|(name, one)| (name.clone(), one.id)).unzip();
+        let is_denied = state.denied_database.as_ref() == Some(&request.get_ref().db_name);
+        let is_listed = |name: &String| !is_denied && state.hidden_collection.as_ref() != Some(name);
+        let (collection_names, collection_ids) = state
+            .collections
+            .iter()
+            .filter(|(name, _)| is_listed(name))
+            .map(|(name, one)| (name.clone(), one.id))
+            .unzip();
         Ok(Response::new(pb::ShowCollectionsResponse { collection_names, collection_ids, ..Default::default() }))
     }
 

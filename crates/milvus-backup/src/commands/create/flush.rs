@@ -41,6 +41,11 @@ impl Run<'_> {
                     return Ok(());
                 }
                 Err(failure) if failure.kind == ErrorKind::Unsupported => {}
+                Err(failure) if failure.kind == ErrorKind::Denied => {
+                    let next =
+                        "grant the privilege FlushAll to the user in milvus.user, or use --strategy serial_flush";
+                    return Err(failure.advise(next));
+                }
                 Err(failure) => return Err(failure),
             }
         }

@@ -17,12 +17,12 @@ use eyrie_object_storage::ids;
 use futures::TryStreamExt;
 
 use super::Run;
-use crate::Result;
 use crate::client::milvus::Version;
 use crate::client::{rbac, schema};
 use crate::repository::checksums::HASH;
 use crate::repository::sealing;
 use crate::repository::store::ROWS;
+use crate::{ErrorKind, Result};
 
 impl Run<'_> {
     /// The metadata of the backup.
@@ -32,7 +32,14 @@ impl Run<'_> {
             let mut backup = DatabaseBackup { db_name: database.clone(), ..DatabaseBackup::default() };
             if self.milvus.version() >= Version(2, 4, 3) {
                 let request = pb::DescribeDatabaseRequest { db_name: database.clone() };
-                let described = self.milvus.describe_database(request).await?;
+                let is_unused = done.iter().all(|collection| collection.db_name != *database);
+                let described = match self.milvus.describe_database(request).await {
+                    Err(failure) if failure.kind == ErrorKind::Denied && is_unused => {
+                        self.reporter.warn(format!("the database {database} is left out: {}", failure.line()));
+                        continue;
+                    }
+                    described => described?,
+                };
                 (backup.db_id, backup.properties) = (described.db_id, schema::pairs(described.properties));
                 backup.ezk = self.key_of(&backup).await?;
             }

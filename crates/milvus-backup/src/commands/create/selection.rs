@@ -31,7 +31,9 @@ pub(super) async fn wanted(
         filter.named().filter(|name| !collections.contains(name)).map(|name| name.to_string()).collect();
     if !missing.is_empty() {
         let what = format!("Milvus has no collection {}", missing.join(", "));
-        return Err(Error::new(ErrorKind::NotFound, what).advise(CHECK_NAMES));
+        let next =
+            format!("{CHECK_NAMES}. An alias does not count, nor a collection on which milvus.user has no privilege");
+        return Err(Error::new(ErrorKind::NotFound, what).advise(next));
     }
     collections.sort();
     let mut external = Vec::new();

@@ -89,12 +89,19 @@ impl Run<'_> {
     }
 }
 
-/// Fails if a name that no collection has is an alias, under which Milvus would create no collection.
-pub(super) async fn refuse_alias(milvus: &Milvus, name: &CollectionName) -> Result<()> {
+/// Fails if a name that Milvus does not list is in use: as an alias, or by a collection that is hidden from the user.
+pub(super) async fn check_name_is_free(milvus: &Milvus, name: &CollectionName) -> Result<()> {
     // The error for a missing collection differs between releases.
     let Ok(owner) = milvus.collection(name).await else { return Ok(()) };
 
     // The response's own `collection_name` repeats the request in Milvus 2.6.
-    let what = format!("{name} is an alias of the collection {}", owner.schema.unwrap_or_default().name);
+    let owner = owner.schema.unwrap_or_default().name;
+    if owner == name.name {
+        let what = format!("{name} exists, but Milvus does not list it for the user in milvus.user");
+        let next = "restore under another name, or grant the user privileges on this collection";
+        return Err(Error::new(ErrorKind::Exists, what).advise(next));
+    }
+
+    let what = format!("{name} is an alias of the collection {owner}");
     Err(Error::new(ErrorKind::Exists, what).advise("restore under another name, or drop the alias"))
 }

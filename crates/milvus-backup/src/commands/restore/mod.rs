@@ -284,7 +284,7 @@ async fn decided(
             return Err(Error::new(ErrorKind::Exists, what));
         }
         if !there && !options.skip_create_collection {
-            aliases::refuse_alias(milvus, &item.target).await?;
+            aliases::check_name_is_free(milvus, &item.target).await?;
         }
         let earlier = if there { find_progress(milvus, item, &journal, options).await? } else { Begun::Nothing };
         let is_replacing = journal.head().is_some_and(|head| head.target != item.target.to_string());

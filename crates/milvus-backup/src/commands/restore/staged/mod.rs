@@ -153,7 +153,7 @@ impl RunningMilvus {
         let state = progress.state(job, &found);
 
         if found.target_id.is_none() && !self.collection_ids(&target.database).await?.is_empty() {
-            super::aliases::refuse_alias(milvus, target).await?;
+            super::aliases::check_name_is_free(milvus, target).await?;
         }
         // This also comes before the advice to drop an existing partition, which would be lost for nothing.
         if matches!(state, TargetState::LacksPartition | TargetState::PartitionTaken)
