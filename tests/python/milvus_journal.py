@@ -207,6 +207,24 @@ def compare(path, keeps):
     return {"lost_acked_ms": min(lost, default=None), "last_began_ms": max(began, default=0), "operations": len(kept)}
 
 
+def mark_flushed_as_failed(path: str, since_ms: int) -> None:
+    """After the end of the row log, a restore has what Milvus had flushed: any part of any operation.
+
+    Lists the operations from `since_ms` on as failed, if one of their rows is not as the earlier operations left it.
+    """
+    all_operations = read_journal(path)
+    for name, operations in all_operations.items():
+        rows, found = {}, dict(read_rows(name))
+        for operation in (one for one in operations if "acked_ms" in one):
+            if operation["acked_ms"] < since_ms:
+                apply(rows, operation)
+            elif any(found.get(key) != rows.get(key) for key in operation["keys"]):
+                del operation["acked_ms"]
+
+    with open(path, "w") as journal:
+        journal.writelines(json.dumps(one) + "\n" for operations in all_operations.values() for one in operations)
+
+
 def compare_when_stable(path, keeps):
     """A Milvus that is loading answers with a part of the rows."""
 

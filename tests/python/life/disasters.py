@@ -10,6 +10,7 @@ import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from datetime import datetime
 from enum import Enum
 from pathlib import Path
 from random import Random
@@ -72,7 +73,7 @@ def lose_and_recover(app: Application, operator: Operator, parts: list[Part], do
     report = operator.recover(choose_first_command(parts))
     if "with these settings" in report:
         assert ("mq.enablePursuitMode: false" in report) == (app.release < (2, 4, 6))
-    check_recovered(app, operator, catalog, kept_ms, doomed_next)
+    check_recovered(app, operator, catalog, kept_ms, doomed_next, find_end_of_row_log(report))
 
 
 def drop_all_and_recover(app: Application, operator: Operator, doomed_next: list[Part]) -> None:
@@ -113,12 +114,22 @@ def clean_up(app: Application, operator: Operator) -> None:
     operator.knows_of_clean_up = True
 
 
-def check_recovered(app: Application, operator: Operator, catalog: Catalog, kept_ms: int, doomed: list[Part]) -> None:
+def find_end_of_row_log(report: str) -> int | None:
+    """The time after which the restore has only flushed writes, if its report warns of such a time."""
+    warning = re.search(r"WARNING: the row log ends at (\S+Z)", report)
+    return round(datetime.fromisoformat(warning[1]).timestamp() * 1000) if warning else None
+
+
+def check_recovered(
+    app: Application, operator: Operator, catalog: Catalog, kept_ms: int, doomed: list[Part], log_end_ms: int | None = None
+) -> None:
     """Rows that Milvus replays wrongly can stay visible until a flush and a restart."""
     app.restart_milvus()
     app.flush_collections()
     app.restart_milvus(outlives_store=Part.STORE in doomed)
     compare(app, catalog, app.collections)
+    if log_end_ms is not None:
+        retry(lambda: milvus_journal.mark_flushed_as_failed(JOURNAL, max(log_end_ms, kept_ms)))
     check_journal(kept_ms)
     protect(app, operator)
     operator.expect_no_findings()
