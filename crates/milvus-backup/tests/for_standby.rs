@@ -1,18 +1,18 @@
 //! `create` for a standby, which reads from etcd what Milvus's API does not tell.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
 
 use eyrie_api::milvus as pb;
 use eyrie_api::milvus_log as log;
 use eyrie_milvus::logical::BackupName;
 use eyrie_milvus_backup::create::{self, Strategy};
 use eyrie_milvus_backup::{ErrorKind, Milvus};
-use eyrie_object_storage::progress::{Event, Reporter};
+use eyrie_object_storage::progress::Reporter;
 use eyrie_test_support::{assert_says, says};
 use futures::TryStreamExt;
 use prost::Message;
 
+use crate::environment::record_warnings;
 use crate::secondary::{World, name, world};
 use crate::standby::etcd::Etcd;
 use crate::{fake_milvus, standby};
@@ -83,13 +83,7 @@ async fn create_reads_from_etcd_what_milvus_does_not_tell() {
     assert!(failure.kind == ErrorKind::NotFound && failure.next_step().contains("milvus.etcd.rootPath"), "{failure}");
     assert_eq!(world.backups.list("").try_collect::<Vec<_>>().await.unwrap().len(), 0, "nothing was begun");
     // Without `for_standby`, the backup succeeds with the metadata from Milvus's API.
-    let heard = Arc::new(Mutex::new(Vec::new()));
-    let lines = heard.clone();
-    let reporter = Reporter::new(move |event| {
-        if let Event::Warning(line) = event {
-            lines.lock().unwrap().push(line);
-        }
-    });
+    let (reporter, heard) = record_warnings();
     let named = Some(BackupName::parse("plain").unwrap());
     let options = create::Options { name: named, for_standby: false, ..with_extra(Strategy::MetaOnly) };
     create::create(&world.clients, &world.settings, &options, &reporter).await.unwrap();

@@ -1,17 +1,14 @@
 //! Imports of Milvus 3.0, whose rows count as written at their commit.
 
-use std::sync::{Arc, Mutex};
-
 use eyrie_milvus::logical::meta_files::FULL;
 use eyrie_milvus::logical::{BackupName, MetaFiles};
 use eyrie_milvus::salvage::PrimaryKey;
 use eyrie_milvus_backup::create::{self, Format};
 use eyrie_milvus_backup::restore::Options;
-use eyrie_object_storage::progress::{Event, Reporter};
 use eyrie_test_support::{assert_says, phrase, says};
 
 use super::newer::{rows, world_of_version};
-use crate::environment::suffix;
+use crate::environment::{record_warnings, suffix};
 use crate::fake_milvus::{NOW, Segment};
 
 #[tokio::test]
@@ -130,13 +127,7 @@ async fn a_backup_leaves_out_an_uncommitted_import_or_warns_that_it_cannot() {
         world.settings.milvus.management = format!("{}{path}", world.settings.milvus.rest);
         world.fake_milvus.add("birds", &[(4, 0), (3, 0)]).await;
         world.fake_milvus.leave_uncommitted(7);
-        let warnings = Arc::new(Mutex::new(Vec::new()));
-        let received = warnings.clone();
-        let reporter = Reporter::new(move |event| {
-            if let Event::Warning(text) = event {
-                received.lock().unwrap().push(text);
-            }
-        });
+        let (reporter, warnings) = record_warnings();
 
         let options = create::Options::default();
         let created = create::create(&world.clients, &world.settings, &options, &reporter).await.unwrap();

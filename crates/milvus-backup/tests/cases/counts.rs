@@ -1,15 +1,12 @@
 //! Row counts after a restore, while Milvus applies deletes, compacts and expires rows.
 
-use std::sync::{Arc, Mutex};
-
 use eyrie_milvus::logical::BackupName;
 use eyrie_milvus_backup::ErrorKind;
 use eyrie_milvus_backup::create::Format;
 use eyrie_milvus_backup::restore::{self, Options};
-use eyrie_object_storage::progress::{Event, Reporter};
 
 use super::newer::{rows, world_of_version};
-use crate::environment::{World, suffix};
+use crate::environment::{World, record_warnings, suffix};
 use crate::fake_milvus::Segment;
 
 /// A backup `one` of a loaded collection with 12 rows, and an L0 segment of their partition that deletes 2.
@@ -24,13 +21,7 @@ async fn world_with_deletes(version: &str) -> World {
 
 /// Restores and loads `one`; returns the kinds of its failures, and its warnings.
 async fn restore_loaded(world: &World) -> (Vec<ErrorKind>, Vec<String>) {
-    let warnings = Arc::new(Mutex::new(Vec::new()));
-    let received = warnings.clone();
-    let reporter = Reporter::new(move |event| {
-        if let Event::Warning(text) = event {
-            received.lock().unwrap().push(text);
-        }
-    });
+    let (reporter, warnings) = record_warnings();
     let name = BackupName::parse("one").unwrap();
     let options = Options { rebuild_index: true, ..suffix("_r") };
     let restored = restore::restore(&world.clients, &world.settings, &name, &options, &reporter).await.unwrap();

@@ -1,5 +1,7 @@
 //! The environment of the tests: a fake Milvus, storage with fault injection, and the REST API.
 
+use std::sync::{Arc, Mutex};
+
 use eyrie_milvus::logical::meta_files::{BACKUP, COLLECTION, FULL, PARTITION, SEGMENT};
 use eyrie_milvus::logical::{BackupName, Filter, MetaFiles, Renames};
 use eyrie_milvus_backup::config::{ConfigSources, Settings, read};
@@ -67,17 +69,11 @@ impl World {
 
     /// Takes a backup of what `filter` selects, and returns its warnings.
     pub(crate) async fn collect_warnings(&self, name: &str, filter: &str) -> String {
-        let (collected, warnings) = tokio::sync::watch::channel(String::new());
-        let reporter = Reporter::new(move |event| {
-            if let Event::Warning(text) = event {
-                collected.send_modify(|all| all.push_str(&text));
-            }
-        });
-
+        let (reporter, warnings) = record_warnings();
         let (name, filter) = (Some(BackupName::parse(name).unwrap()), Filter::parse(filter).unwrap());
         let options = Options { name, filter, ..Options::default() };
         create::create(&self.clients, &self.settings, &options, &reporter).await.unwrap();
-        warnings.borrow().clone()
+        warnings.lock().unwrap().concat()
     }
 
     pub(crate) async fn restore(
@@ -119,6 +115,18 @@ impl World {
         self.clients.store.bucket().delete("one/eyrie/working.json").await.unwrap();
         self.assert_sound("one").await;
     }
+}
+
+/// A reporter, and the warnings that it has received so far.
+pub(crate) fn record_warnings() -> (Reporter, Arc<Mutex<Vec<String>>>) {
+    let warnings = Arc::new(Mutex::new(Vec::new()));
+    let received = warnings.clone();
+    let reporter = Reporter::new(move |event| {
+        if let Event::Warning(text) = event {
+            received.lock().unwrap().push(text);
+        }
+    });
+    (reporter, warnings)
 }
 
 pub(crate) fn suffix(suffix: &str) -> restore::Options {
