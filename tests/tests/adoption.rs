@@ -188,14 +188,20 @@ fn an_adoption_never_yields_an_empty_or_a_lone_store() -> Result<()> {
 
 #[test]
 fn the_directory_of_another_member_is_refused_as_such() -> Result<()> {
-    let dir = tempfile::tempdir()?;
-    let mut etcd = Cluster::start(&Program::upstream()?, dir.path(), 3, &[])?;
-    etcd.members.iter_mut().try_for_each(Store::kill9)?;
+    for has_members_in_database in [true, false] {
+        let dir = tempfile::tempdir()?;
+        let mut etcd = Cluster::start(&Program::upstream()?, dir.path(), 3, &[LATE_DATABASE])?;
+        if has_members_in_database {
+            etcd.etcdctl_ok(0, &["put", "a", "1"])?;
+            etcd.etcdctl_all(&[0, 1, 2], &["compaction", "2", "--physical"])?;
+        }
+        etcd.members.iter_mut().try_for_each(Store::kill9)?;
 
-    let data = etcd.members[1].setup.data.clone();
-    let (_, log) = Setup { data: data.clone(), ..adopting(&etcd.members[0].setup)? }.run_to_end(LIMIT)?;
-    ensure!(log.contains(&format!("{} contains the store of another member", data.display())), "{log}");
-    ensure!(data.join("member/wal").is_dir());
+        let data = etcd.members[1].setup.data.clone();
+        let (_, log) = Setup { data: data.clone(), ..adopting(&etcd.members[0].setup)? }.run_to_end(LIMIT)?;
+        ensure!(log.contains(&format!("{} contains the store of another member", data.display())), "{log}");
+        ensure!(data.join("member/wal").is_dir());
+    }
     Ok(())
 }
 

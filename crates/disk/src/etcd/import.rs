@@ -107,6 +107,11 @@ impl EtcdDir {
         members
     }
 
+    /// The commands that etcd's log has beyond its database.
+    pub fn logged_commands(&self) -> impl Iterator<Item = &Command> {
+        self.tail.iter().filter_map(|entry| Some(&entry.request.as_ref()?.command))
+    }
+
     /// Loads the database, and returns the number of its records.
     fn load(&self, dir: &DataDir) -> Result<u64, Error> {
         let removed = Some(self.members.removed.iter().copied().collect());

@@ -41,7 +41,7 @@ pub(crate) fn adopt(config: &Config, check_settings: impl FnOnce() -> Result<(),
     }
 
     log_info!("adopting etcd's data", "data-dir" = &dir.display().to_string(), "members" = &member_count);
-    let members = source.list_imported_members();
+    let members = bootstrap::with_logged_members(source.list_imported_members(), source.logged_commands());
     let staged = source.stage_adoption(dir, wal_dir, &config.name)?;
     check_new_store(config, &staged, &members)?;
     let adopted = staged.commit()?;

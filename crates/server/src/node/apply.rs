@@ -239,6 +239,17 @@ impl Decoded {
     }
 }
 
+/// The commands of these entries that change the members.
+pub(super) fn read_membership_commands(entries: &[Entry]) -> Result<Vec<eyrie_state::Command>, Fatal> {
+    let mut commands = Vec::new();
+    for entry in entries.iter().filter(|entry| entry.kind == EntryKind::Membership) {
+        if let DecodedEntry::Membership(_, authored) = read(entry.clone())? {
+            commands.push(authored.command);
+        }
+    }
+    Ok(commands)
+}
+
 fn read(entry: Entry) -> Result<DecodedEntry, Fatal> {
     let index = entry.index;
     let command = |data| AuthoredCommand::decode(data).map_err(|error| Fatal::entry(index, &error));

@@ -13,7 +13,7 @@ use eyrie_disk::tables::RedbTables;
 use eyrie_disk::wal::{Wal, WalOptions};
 use eyrie_raft::{HardState, LogStart, Membership};
 use eyrie_state::{
-    Bucket, Change, ClusterId, LogIndex, Member, MemberId, TableOp, Tables, Term, member_json, member_key,
+    Bucket, Change, ClusterId, Command, LogIndex, Member, MemberId, TableOp, Tables, Term, member_json, member_key,
 };
 
 use crate::config::Config;
@@ -216,7 +216,22 @@ pub(super) fn create_data_dir(
     Ok(dir)
 }
 
-/// Rejects the data directory of another member, or of one that was removed.
+/// Completes the members of a database with the commands of its log. After a crash, the database may lack any of them.
+pub(super) fn with_logged_members<'a>(
+    mut members: Vec<Member>,
+    commands: impl IntoIterator<Item = &'a Command>,
+) -> Vec<Member> {
+    for command in commands {
+        if let Command::MemberAdd(new) = command
+            && members.iter().all(|member| member.id != new.id)
+        {
+            members.push(new.clone());
+        }
+    }
+    members
+}
+
+/// Rejects the data directory of another member, or of one that was removed. `members` include those of its log.
 ///
 /// # Errors
 /// What is wrong, and the command that fixes it.

@@ -96,7 +96,9 @@ fn open_and_run(config: &Config, dialer: &Dialer, begun: Instant) -> Result<Star
     let mut state = State::open(tables).map_err(Fatal::halt)?;
 
     let (members, applied): (Vec<Member>, u64) = (state.members().cloned().collect(), state.applied().0.0);
-    bootstrap::refuse_the_wrong_directory(&members, state.removed_members(), &dir, config)?;
+    let unapplied = &recovered.entries[recovered.entries.partition_point(|entry| entry.index <= applied)..];
+    let known = bootstrap::with_logged_members(members.clone(), &super::apply::read_membership_commands(unapplied)?);
+    bootstrap::refuse_the_wrong_directory(&known, state.removed_members(), &dir, config)?;
     recovered.must_meet(applied)?;
     let first = Roster::first(identity.member, Mark(random_number()), &state, &recovered.entries);
     let roster = StoredRoster::open(dir.path(), first)?;
