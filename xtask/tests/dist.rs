@@ -30,7 +30,7 @@ mount -t proc proc root/proc
 mount --rbind /dev root/dev
 inside() { env -i PATH=/usr/bin:/usr/local/bin:/bin HOME=/root "$(command -v chroot)" root "$@"; }
 inside eyrie up &
-until curl -s --noproxy '*' 127.0.0.1:9280/api/v1/overview | grep -q 'Everything is protected'; do sleep 0.2; done
+until curl -s --noproxy '*' 127.0.0.1:9280/api/v1/overview | grep -q 'keys are protected'; do sleep 0.2; done
 inside eyrie-entrypoint etcdctl put greeting hello
 inside /opt/bitnami/scripts/etcd/healthcheck.sh
 inside eyrie backup take --config /usr/share/doc/eyrie/examples/eyrie.yaml

@@ -50,6 +50,8 @@ impl Banner {
             ("unflushed", summary.into())
         } else if let Some(queue) = queue {
             ("protected", format!("Flushed rows and metadata are protected; {queue}."))
+        } else if !health.has_rows {
+            ("protected", "The store's keys are protected. No Milvus is protected: the backup has no rows.".into())
         } else {
             ("protected", "Everything is protected.".into())
         };

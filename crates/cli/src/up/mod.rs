@@ -146,9 +146,16 @@ fn greeting(program: &str, options: &Options, continued: bool, backup: Option<&R
         None => {}
     }
 
+    let has_objects = matches!(backup, Some(Ok(backup)) if backup.config.milvus.is_some());
+    let milvus = if has_objects {
+        String::new()
+    } else {
+        format!("No Milvus is protected. To protect a running Milvus: {program} backup init --help\n\n")
+    };
+
     format!(
         "Eyrie is running: an etcd-compatible store, {state}.\n\n{places}  Data      {}, with the log in {}\n\n\
-         Try it in another terminal:\n\n{commands}\n\
+         {milvus}Try it in another terminal:\n\n{commands}\n\
          Any etcdctl works, too. Press Ctrl-C to stop. Run the same command later to continue with the same data.",
         data.join("store").display(),
         data.join("eyrie.log").display(),
