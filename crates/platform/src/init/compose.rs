@@ -53,7 +53,7 @@ impl ComposeSite {
             secrets: Path::new(AGENT_CONFIG).with_file_name(SECRETS),
             state: CONTAINER_STATE.into(),
             // the status pages have no authentication
-            listen: if front.has_own_network() { "0.0.0.0:9180" } else { "127.0.0.1:9180" },
+            listen: if front.has_own_network() { "0.0.0.0:9180" } else { "127.0.0.1:9180" }.into(),
             milvus_config: None,
         };
 

@@ -104,7 +104,7 @@ pub fn agent_files(milvus: &Milvus, layout: &Layout, archive: &Archive, keys: &K
     let notify: Vec<Value> = access.webhooks.iter().enumerate().map(&mut add_webhook).collect();
     let identity = keys.identity.as_ref().map(|key| files.add(IDENTITY, key));
     let agent = mapping([
-        ("listen", layout.listen.into()),
+        ("listen", layout.listen.as_str().into()),
         ("drill", optional(identity.as_ref().map(|_| DRILL_SCHEDULE))),
         ("drill-identity", optional(identity)),
         ("notify", optional((!notify.is_empty()).then_some(notify))),

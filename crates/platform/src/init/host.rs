@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::ffi::OsStr;
 use std::fs::File;
+use std::net::TcpListener;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
@@ -13,13 +14,15 @@ use eyrie_text::shell_word;
 
 use super::folder::{self, FOLDER};
 use super::milvus::MilvusFiles;
-use super::{AgentFiles, AgentFolder, AgentState, Choices, Layout, Milvus, Record, Site};
+use super::{AgentFiles, AgentFolder, AgentState, Choices, Layout, Milvus, Record, Site, parse_config};
 use crate::limits::{AGENT_LOG_LINES, AGENT_STOP_LIMIT};
 use crate::recover::wait_until;
 use crate::settings::{Mode, read_layers};
 use crate::{Error, Output, Result, Tool};
 
 const LOG: &str = "agent.log";
+/// The agent's default port, and those for further agents of one machine.
+const PORTS: std::ops::Range<u16> = 9180..9280;
 
 /// A Milvus whose configuration and files this machine can read. The agent's files are in the working directory.
 pub struct HostSite {
@@ -39,7 +42,9 @@ impl HostSite {
     pub fn find(config: &Path, program: PathBuf, choices: &Choices) -> Result<Self> {
         let absolute = |path: &Path| std::path::absolute(path).map_err(|error| folder::failed("find", path, error));
         let (config, folder) = (absolute(config)?, AgentFolder(absolute(Path::new(FOLDER))?));
-        let installed = folder.read_files()?.secrets;
+        let installed_files = folder.read_files()?;
+        let listen = choose_address(&installed_files, |address| TcpListener::bind(address).is_ok());
+        let installed = installed_files.secrets;
         let overrides = Record::of(&installed).overrides.with(&choices.overrides);
         let mut layers = read_layers(&config)?;
         layers.add_overrides(&overrides);
@@ -48,7 +53,7 @@ impl HostSite {
             config: folder.config(),
             secrets: folder.secrets(),
             state: folder.state(),
-            listen: "127.0.0.1:9180",
+            listen,
             // with overrides, the file no longer says what Milvus uses
             milvus_config: overrides.is_empty().then(|| config.clone()),
         };
@@ -180,6 +185,17 @@ impl Site for HostSite {
     }
 }
 
+/// A new agent gets the first free port. An installed agent keeps the address that `init` has given it.
+fn choose_address(installed: &AgentFiles, is_free: impl Fn(&str) -> bool) -> String {
+    let address_of = |port: u16| format!("127.0.0.1:{port}");
+    let chosen = if installed.config.is_empty() {
+        PORTS.map(address_of).find(|address| is_free(address))
+    } else {
+        parse_config(&Record::of(&installed.secrets).written)["agent"]["listen"].as_str().map(str::to_owned)
+    };
+    chosen.unwrap_or_else(|| address_of(PORTS.start))
+}
+
 /// The ID of a process that runs an agent with this configuration file, by whatever path it names the file.
 fn find_agent(config: &Path) -> Option<u32> {
     let identify = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
@@ -214,6 +230,20 @@ mod tests {
 
     fn wait_for(what: &str, is_reached: impl Fn() -> bool) {
         wait_until(AGENT_STOP_LIMIT, || Ok(is_reached().then_some(()).ok_or_else(|| what.to_owned()))).unwrap();
+    }
+
+    #[test]
+    fn only_a_new_agent_avoids_a_port_that_is_in_use() {
+        let mut files = AgentFiles::default();
+        assert_eq!(choose_address(&files, |_| true), "127.0.0.1:9180");
+        assert_eq!(choose_address(&files, |address| address != "127.0.0.1:9180"), "127.0.0.1:9181");
+
+        // The user's own address is carried over as an edit.
+        files.config = "agent: {listen: '0.0.0.0:7000'}".into();
+        assert_eq!(choose_address(&files, |address| address != "127.0.0.1:9180"), "127.0.0.1:9180");
+        let record = Record { written: "agent: {listen: '127.0.0.1:9181'}".into(), ..Record::default() };
+        files.secrets.insert(Record::NAME.into(), record.to_text());
+        assert_eq!(choose_address(&files, |address| address != "127.0.0.1:9181"), "127.0.0.1:9181");
     }
 
     #[test]

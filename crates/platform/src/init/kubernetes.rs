@@ -53,7 +53,7 @@ impl KubernetesSite {
             config: AGENT_CONFIG.into(),
             secrets: SECRETS.into(),
             state: CONTAINER_STATE.into(),
-            listen: "0.0.0.0:9180",
+            listen: "0.0.0.0:9180".into(),
             milvus_config: None,
         };
         Ok(Self { kubectl, release: name.name.clone(), manifests, layout })

@@ -69,7 +69,7 @@ pub struct Layout {
     /// The folder for local state.
     pub state: PathBuf,
     /// The address of `/metrics` and `/status`.
-    pub listen: &'static str,
+    pub listen: String,
     /// Milvus's own configuration, if `eyrie.yaml` can refer to it.
     pub milvus_config: Option<PathBuf>,
 }

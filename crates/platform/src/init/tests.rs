@@ -36,8 +36,13 @@ fn plan(release: &Release, choices: &Choices) -> Result<Manifests> {
 }
 
 fn write_files(milvus: &Milvus, keys: &Keys) -> AgentFiles {
-    let layout =
-        Layout { config: "/c".into(), secrets: "/s".into(), state: "/v".into(), listen: "", milvus_config: None };
+    let layout = Layout {
+        config: "/c".into(),
+        secrets: "/s".into(),
+        state: "/v".into(),
+        listen: String::new(),
+        milvus_config: None,
+    };
     let archive = Archive { section: "s3://backups".into(), secrets: Secrets::new(), keeps_policy: false };
     agent_files(milvus, &layout, &archive, keys, &Access::default())
 }

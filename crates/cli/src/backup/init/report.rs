@@ -129,7 +129,11 @@ pub(super) fn describe_agent(prepared: &Prepared) {
         line("The web console's default address is http://127.0.0.1:9280 (docs/console.md).");
         line(&format!("To sign in, use the token in the agent's file {}.", token.display()));
     }
-    if parse_config(&files.config)["agent"]["notify"].is_null() {
+    let agent = &parse_config(&files.config)["agent"];
+    if let Some(address) = agent["listen"].as_str().filter(|address| !address.ends_with(":9180")) {
+        line(&format!("The agent serves /metrics and /healthz at {address}, not at the default port 9180."));
+    }
+    if agent["notify"].is_null() {
         line("To get notifications of alarms, run the same command with --notify URL.");
         line("To use Prometheus, scrape the agent's /metrics (docs/agent.md).");
     }
