@@ -8,6 +8,7 @@ use tokio::runtime::Runtime;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Response, Status};
 
+use crate::place::Place;
 use crate::store::Setup;
 
 /// Longer than any time limit of the store, so that a failure shows the store's error.
@@ -24,8 +25,13 @@ pub struct Caller {
 impl Caller {
     /// Connects when first used, from the member's network.
     pub fn new(member: &Setup) -> Result<Caller> {
-        let runtime = member.place.runtime()?;
-        let endpoint = Endpoint::from_shared(format!("http://{}", member.endpoint()))?;
+        Caller::at(&member.place, &member.endpoint())
+    }
+
+    /// A client of the member at `host:port` in this network.
+    pub fn at(place: &Place, endpoint: &str) -> Result<Caller> {
+        let runtime = place.runtime()?;
+        let endpoint = Endpoint::from_shared(format!("http://{endpoint}"))?;
         let channel = runtime.block_on(async { endpoint.connect_lazy() });
         Ok(Caller { runtime, channel })
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
@@ -42,13 +42,7 @@ pub fn unpack(file: &Path, folder: &Path) -> Result<()> {
     let packed = std::fs::File::open(file).with_context(|| format!("open {}", file.display()))?;
     std::fs::create_dir_all(folder)?;
 
-    // With `--ignore-zeros`, tar reads all of its input.
-    let mut tar = Command::new("tar");
-    let mut tar =
-        tar.args(["-x", "--ignore-zeros", "--no-same-owner", "-C"]).arg(folder).stdin(Stdio::piped()).spawn()?;
-    let decoded = zstd::stream::copy_decode(packed, tar.stdin.take().context("the input of tar")?);
-    ensure!(tar.wait()?.success(), "tar cannot unpack {}", file.display());
-    Ok(decoded?)
+    tar::Archive::new(zstd::Decoder::new(packed)?).unpack(folder).with_context(|| format!("unpack {}", file.display()))
 }
 
 /// Packs parts of a folder as a new `.tar.zst` in the folder that `EYRIE_WRITE` names.

@@ -25,6 +25,7 @@
 //! crashpoint     a process killed at the Nth system call that changes files
 //! milvus     a real Milvus on a store
 //! recorded_milvus    the keys and objects of a stopped one
+//! revisions  the revisions of a recording, repeated in a store
 //! small_milvus   a few keys and objects like those of Milvus, with a backup configuration
 //! large_milvus   the keys and a computed bucket of a Milvus with millions of objects
 //! lifecycle  random histories of a backup, checked against a model
@@ -63,6 +64,7 @@ pub mod net;
 pub mod open_calls;
 pub mod place;
 pub mod recorded_milvus;
+pub mod revisions;
 pub mod runbook;
 pub mod small_disk;
 pub mod small_milvus;

@@ -94,6 +94,10 @@ impl Place {
 
     /// The body of a GET, when the answer is 2xx.
     pub fn get(&self, url: &str) -> Option<String> {
+        if let Place::Host = self {
+            let client = ureq::Agent::config_builder().proxy(None).timeout_global(Some(Duration::from_secs(5)));
+            return client.build().new_agent().get(url).call().ok()?.body_mut().read_to_string().ok();
+        }
         let out = self.command("curl").args(["-sf", "-m", "5", url]).stdin(Stdio::null()).output().ok()?;
         out.status.success().then(|| String::from_utf8_lossy(&out.stdout).into_owned())
     }

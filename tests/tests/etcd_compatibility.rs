@@ -58,6 +58,25 @@ fn hexadecimal_output() -> Verdict {
     Ok(conversation::same(HEX_FILE, Peer::Newest)?)
 }
 
+#[test]
+fn no_flag_of_upstream_is_missing() -> Result<()> {
+    let help = Command::new(&Program::upstream()?.serve[0]).arg("--help").output()?;
+    let help = String::from_utf8([help.stdout, help.stderr].concat())?;
+    let flags = help.lines().filter_map(|line| line.trim().strip_prefix("--"));
+    let names: Vec<&str> = flags.filter_map(|line| line.split([' ', '=', '\'', ')']).next()).collect();
+    assert!(names.len() > 80, "{help}");
+
+    // The last flag keeps the server from starting.
+    let eyrie = Program::under_test()?.serve;
+    for name in names.into_iter().chain(["made-up"]) {
+        let output =
+            Command::new(&eyrie[0]).args(&eyrie[1..]).arg(format!("--{name}=0")).arg("--no-such-flag").output()?;
+        let is_unknown = String::from_utf8(output.stderr)?.contains(&format!("not defined: -{name}\n"));
+        assert_eq!(is_unknown, name == "made-up", "--{name}");
+    }
+    Ok(())
+}
+
 /// A script cannot compare these: the ID of a new member is random, and decides the order of the list.
 #[test]
 fn a_change_of_members_prints_the_hexadecimal_ids_of_etcdctl() -> Result<()> {

@@ -1,4 +1,4 @@
-//! The integration tests of this package, as one program: each further one would be compiled and linked by itself.
+//! The black-box tests that need peers, namespaces or much time, as one program: each further one would be linked by itself.
 
 mod adoption;
 mod agent;
@@ -18,7 +18,6 @@ mod damaged_archive;
 mod damaged_etcd;
 mod doctor;
 mod drill_comparison;
-mod durability;
 mod etcd_compatibility;
 mod etcd_format;
 mod etcd_regressions;

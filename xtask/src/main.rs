@@ -17,7 +17,7 @@ mod verify;
 use std::process::ExitCode;
 
 const USAGE: &str = "\
-cargo xtask verify [--no-tests]   all checks: format, clippy, dependency rules, licenses, lengths, links, docs, tests; changes nothing
+cargo xtask verify [--no-tests]   all checks: format, clippy, dependency rules, licenses, lengths, links, docs, `cargo test`; changes nothing
 cargo xtask dependencies          only the dependency rules, between crates and within the server
 cargo xtask manual [--check]      check the links of all pages, and build the manual as a site; with --check, only check
 cargo xtask peers                 fetch the foreign programs that tests and benchmark stand beside

@@ -15,7 +15,7 @@ pub(crate) fn check() -> Result<()> {
     for package in fs::read_dir(shell::root())?.chain(fs::read_dir(shell::root().join("crates"))?) {
         check_package(&package?.path())?;
     }
-    Ok(())
+    check_folder(&shell::root().join("tests/quick"), false)
 }
 
 fn check_package(package: &Path) -> Result<()> {

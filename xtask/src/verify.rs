@@ -28,19 +28,17 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     test_modules::check()?;
     if Tier::current() == Tier::All {
         check_licenses_and_sources(with_advisories)?;
-        // nextest does not run the examples that must not compile
-        shell::run("cargo", &["test", "--doc", "--workspace", "--locked", "--quiet"], &[])?;
     }
-    shell::run(
-        "cargo",
-        &["clippy", "--workspace", "--all-targets", "--all-features", "--locked", "--", "-D", "warnings"],
-        &[],
-    )?;
-    // The README's first command builds only with the features that the program asks for itself.
+    // `--all-targets` would leave out the programs that `cargo test` does not compile.
+    for targets in [&["--all-targets"][..], &["--test", "peers"], &["--profile", "test", "--bin", "xtask"]] {
+        let clippy = ["clippy", "--workspace", "--all-features", "--locked"];
+        shell::run("cargo", &[&clippy, targets, &["--", "-D", "warnings"]].concat(), &[])?;
+    }
+    // A release is built with only the features that the program asks for itself.
     shell::run("cargo", &["check", "--locked", "-p", "eyrie"], &[])?;
     shell::run("cargo", &["doc", "--workspace", "--no-deps", "--locked"], &[("RUSTDOCFLAGS", "-D warnings")])?;
     if tests {
-        shell::run("cargo", &["nextest", "run", "--workspace", "--locked"], &[])?;
+        shell::run("cargo", &["test", "--locked"], &[])?;
     }
     println!("verify: all checks passed{}", if tests { "" } else { " (tests not run)" });
     Ok(())

@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 
 use eyrie_test_support::{assert_says, phrase};
 
+use rustix::process::{Pid, Signal, kill_process};
+
 const EYRIE: &str = env!("CARGO_BIN_EXE_eyrie");
 
 /// Runs `eyrie mirror`. Returns its exit code, standard output and standard error.
@@ -138,6 +140,6 @@ fn a_watch_brings_later_files_and_ends_with_a_signal() {
     appears("a");
     fs::write(dir.path().join("src/later"), "later").unwrap();
     appears("later");
-    assert!(Command::new("kill").arg(watch.id().to_string()).status().unwrap().success());
+    kill_process(Pid::from_child(&watch), Signal::TERM).unwrap();
     assert_eq!(watch.wait().unwrap().code(), Some(0));
 }

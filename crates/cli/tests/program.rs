@@ -9,6 +9,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use eyrie_test_support::ports;
+use rustix::process::{Pid, Signal, kill_process};
 
 const EYRIE: &str = env!("CARGO_BIN_EXE_eyrie");
 const SIGTERM: i32 = 15;
@@ -47,9 +48,8 @@ impl Member {
         Self(command.spawn().unwrap())
     }
 
-    fn signal(&self, name: &str) {
-        let id = self.0.id().to_string();
-        assert!(Command::new("kill").args([&format!("-{name}"), &id]).status().unwrap().success());
+    fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.0), signal).unwrap();
     }
 
     fn end(mut self) -> (std::process::ExitStatus, String) {
@@ -140,7 +140,7 @@ fn a_signal_ends_it_gracefully_and_the_data_stays() {
     let member = Member::start(dir.path(), port, &[], &variables);
     assert_eq!(heard(), "READY=1");
     assert_eq!(run(EYRIE, &["ctl", &endpoint, "put", "foo", "bar"]).1, "OK\n");
-    member.signal("TERM");
+    member.signal(Signal::TERM);
     assert_eq!(heard(), "STOPPING=1");
     let (status, log) = member.end();
     assert_eq!(status.signal(), Some(SIGTERM), "{log}");
@@ -162,7 +162,7 @@ fn a_signal_ends_it_gracefully_and_the_data_stays() {
     let member = Member::start(dir.path(), port, &["--log-format", "console"], &[]);
     wait_ready(port);
     assert_eq!(run(EYRIE, &["ctl", &endpoint, "get", "foo"]).1, "foo\nbar\n");
-    member.signal("INT");
+    member.signal(Signal::INT);
     assert_eq!(member.end().0.signal(), Some(2));
 }
 
@@ -193,7 +193,7 @@ fn kubeadms_command_line_starts_a_member() {
     let files = [format!("--cacert={ca}"), format!("--cert={cert}"), format!("--key={key}")];
     let (code, out, error) = run(EYRIE, &["ctl", &endpoint, &files[0], &files[1], &files[2], "put", "a", "1"]);
     assert_eq!((code, out.as_str()), (0, "OK\n"), "{error}");
-    member.signal("TERM");
+    member.signal(Signal::TERM);
     member.end();
 }
 
@@ -256,7 +256,7 @@ fn offline_commands_wait_until_the_member_has_stopped() {
     let mut log = BufReader::new(waiting.stderr.take().unwrap()).lines().map_while(Result::ok);
     assert!(log.any(|line| line.contains("waiting for another process")), "it does not log that it waits");
     assert!(waiting.try_wait().unwrap().is_none(), "it does not wait");
-    member.signal("TERM");
+    member.signal(Signal::TERM);
     member.end();
     let log: Vec<String> = log.collect();
     assert!(waiting.wait().unwrap().success(), "{log:?}");
@@ -276,7 +276,7 @@ fn up_explains_itself() {
     let (code, _, error) = run(EYRIE, &["up", "--port", &port.to_string()]);
     assert!(code == 1 && error.contains(&format!("Port {port} on 127.0.0.1 is already in use")), "{error}");
     assert!(error.contains("up --port "), "{error}");
-    first.signal("INT");
+    first.signal(Signal::INT);
     let mut said = String::new();
     first.0.stdout.take().unwrap().read_to_string(&mut said).unwrap();
     assert!(
@@ -291,7 +291,7 @@ fn up_explains_itself() {
         let words: Vec<_> = line.split_whitespace().skip(1).collect();
         assert_eq!(run(EYRIE, &words).1, answer, "{line}");
     }
-    second.signal("TERM");
+    second.signal(Signal::TERM);
     let mut said = String::new();
     second.0.stdout.take().unwrap().read_to_string(&mut said).unwrap();
     assert!(said.contains("using the existing data"), "{said}");

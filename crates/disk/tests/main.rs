@@ -3,11 +3,6 @@
 mod bbolt;
 mod crash;
 mod datadir;
-mod interop;
-mod peer_full_disk;
-mod peer_interop_export;
-mod peer_interop_migrate;
-mod peer_interop_restore;
 mod releases;
 mod tables;
 mod transfer;

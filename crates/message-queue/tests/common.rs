@@ -1,14 +1,16 @@
-//! Messages, reading and writing, and the programs that tests start.
+//! Messages, and queues to write and read them.
+
+#![allow(dead_code, reason = "each program of tests uses a part of it")]
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::Read;
 use std::path::Path;
-use std::process::{Child, ChildStdout, Command, Stdio};
 
 use bytes::Bytes;
-use eyrie_message_queue::{Channel, Message, Queue, QueueReader, Rebuilt, Result, compare_ids};
+use eyrie_message_queue::{Channel, Message, Queue, QueueConfig, QueueReader, Rebuilt, Result, compare_ids};
 use eyrie_milvus::QueueKind;
+use eyrie_object_storage::bucket::Bucket;
 
 /// An ID that rocksmq has given out.
 pub(crate) const ROCKSMQ_ID: u64 = 471_413_771_599_347_713;
@@ -112,47 +114,10 @@ pub(crate) fn assert_same(actual: &[Message], expected: &[Message]) {
     assert!(actual == expected, "the messages have the same IDs, but other content");
 }
 
-pub(crate) fn python(script: &str) -> Command {
-    let mut command = Command::new("python3");
-    command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/python").join(script));
-    command.stdin(Stdio::piped()).stdout(Stdio::piped());
-    command
+pub(crate) fn rocksmq(path: &Path) -> Queue {
+    Queue::new(&QueueConfig::RocksMq { path: path.to_owned() }, None).unwrap()
 }
 
-/// A script that uses a library of Milvus. It is killed on drop.
-pub(crate) struct Peer {
-    child: Child,
-    output: BufReader<ChildStdout>,
-}
-
-impl Peer {
-    /// Returns it with its first line.
-    pub(crate) fn start(script: &str, library: &str, arguments: &[&str]) -> (Self, String) {
-        let libraries = eyrie_test_support::peers::milvus().unwrap().join("dist/bin");
-        let mut command = python(script);
-        command.arg(libraries.join(library)).args(arguments).env("LD_LIBRARY_PATH", &libraries);
-        let mut child = command.spawn().unwrap();
-        let mut peer = Self { output: BufReader::new(child.stdout.take().unwrap()), child };
-        let line = peer.read_line();
-        (peer, line)
-    }
-
-    /// Sends a line, and returns the response.
-    pub(crate) fn run(&mut self, command: &str) -> String {
-        writeln!(self.child.stdin.as_mut().unwrap(), "{command}").unwrap();
-        self.read_line()
-    }
-
-    fn read_line(&mut self) -> String {
-        let mut line = String::new();
-        assert!(self.output.read_line(&mut line).unwrap() > 0, "the script has ended");
-        line.trim().to_owned()
-    }
-}
-
-impl Drop for Peer {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
+pub(crate) fn woodpecker(bucket: &Bucket) -> Queue {
+    Queue::new(&QueueConfig::Woodpecker, Some((bucket.clone(), "files".into()))).unwrap()
 }

@@ -4,18 +4,14 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use eyrie_message_queue::{ErrorKind, Queue, QueueConfig};
+use eyrie_message_queue::ErrorKind;
 use eyrie_milvus::QueueKind;
 
-use crate::common::{assert_same, channel, messages, number_id, read_all, write};
+use crate::common::{assert_same, channel, messages, number_id, read_all, rocksmq as queue, write};
 use crate::conformance;
 
 const KIND: QueueKind = QueueKind::RocksMq;
 const LOG: &str = "000002.log";
-
-pub(crate) fn queue(path: &Path) -> Queue {
-    Queue::new(&QueueConfig::RocksMq { path: path.to_owned() }, None).unwrap()
-}
 
 #[tokio::test]
 async fn rocksmq_is_a_queue() {

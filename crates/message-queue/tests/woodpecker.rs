@@ -6,14 +6,10 @@ use eyrie_message_queue::{ErrorKind, Message, Needs, Queue, QueueConfig};
 use eyrie_milvus::QueueKind;
 use eyrie_object_storage::bucket::Bucket;
 
-use crate::common::{assert_same, channel, messages, read_all, woodpecker_id, write};
+use crate::common::{assert_same, channel, messages, read_all, woodpecker as queue, woodpecker_id, write};
 use crate::conformance;
 
 const KIND: QueueKind = QueueKind::Woodpecker;
-
-pub(crate) fn queue(bucket: &Bucket) -> Queue {
-    Queue::new(&QueueConfig::Woodpecker, Some((bucket.clone(), "files".into()))).unwrap()
-}
 
 fn local_queue(folder: &Path) -> Queue {
     Queue::new(&QueueConfig::LocalWoodpecker { path: folder.to_owned() }, None).unwrap()

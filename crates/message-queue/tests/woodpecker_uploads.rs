@@ -8,8 +8,8 @@ use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::testing::faults::FaultInjector;
 use tokio::time::Instant;
 
+use crate::common::woodpecker as queue;
 use crate::common::{channel, expect, woodpecker_id};
-use crate::woodpecker::queue;
 
 /// Two messages of this size do not fit into one block.
 const MESSAGE_LEN: usize = 460_000;

@@ -4,4 +4,3 @@ mod model;
 mod reference_model;
 mod script;
 mod scripts;
-mod upstream;

@@ -17,6 +17,7 @@ const FIXTURE: &str = "undo.tar.zst";
 const PERIOD: &str = "period";
 /// Milvus 2.3.5 loses deletes during a compaction (docs/support.md).
 const NO_COMPACTION: &str = "DATACOORD_COMPACTION_ENABLEAUTOCOMPACTION=false";
+const MILVUS_PARTS: [&str; 3] = ["milvus/objects", "milvus/rocksmq", "milvus/rocksmq_meta_kv"];
 
 #[test]
 fn an_interrupted_undo_of_an_earlier_release_is_finished_and_taken_back() -> Result<()> {
@@ -47,15 +48,46 @@ fn write_an_interrupted_undo() -> Result<()> {
     ensure!(has_unfinished_writes(&machine), "the undo has finished before it was killed; run this again");
 
     call(&milvus, json!([["upsert", "birds", 0, 10, 2], ["pause"]]))?;
-    milvus.kill9()?;
-    machine.poll("Milvus's leases expire", || Ok(machine.run("etcdctl lease list")?.starts_with("found 0 leases")))?;
-    machine.wait_for_backup()?;
-    machine.stop()?;
-    let milvus_parts = ["milvus/objects", "milvus/rocksmq", "milvus/rocksmq_meta_kv"];
+    stop(&mut machine, &mut milvus)?;
     write_fixture(
         FIXTURE,
         &machine.path(""),
-        &[&[PERIOD, "archive", "eyrie", "eyrie-store"][..], &milvus_parts].concat(),
+        &[&[PERIOD, "archive", "eyrie", "eyrie-store"][..], &MILVUS_PARTS].concat(),
+    )
+}
+
+/// `tests/recorded/README.md` describes the recording.
+#[test]
+#[ignore = "writes the recording of a mistake to the folder EYRIE_WRITE"]
+fn record_a_mistake() -> Result<()> {
+    let mut machine = Machine::new("/var/lib/milvus/objects", "/var/lib/archive")?;
+    let mut milvus = start(&mut machine)?;
+    call(&milvus, json!([["create", "birds", false], ["insert", "birds", 0, 100, 1], ["flush", "birds"], ["pause"]]))?;
+    machine.wait_for_backup()?;
+    let steps = json!([
+        ["upsert", "birds", 20, 30, 2],
+        ["insert", "birds", 100, 120, 3],
+        ["delete", "birds", 0, 5],
+        ["time"],
+        ["delete_keys", "birds", 5, 30],
+        ["delete", "birds", 110, 120],
+        ["upsert", "birds", 50, 70, 666],
+        ["insert", "birds", 200, 205, 666],
+        ["time"],
+        ["upsert", "birds", 5, 8, 4],
+        ["delete", "birds", 50, 52],
+        ["time"],
+        ["pause"],
+        ["pause"],
+    ]);
+    let times: Vec<String> = serde_json::from_value(call(&milvus, steps)?["times"].take())?;
+    fs::write(machine.path("times"), times.join("\n"))?;
+
+    stop(&mut machine, &mut milvus)?;
+    write_fixture(
+        "2.3.5-mistake.tar.zst",
+        &machine.path(""),
+        &[&["times", "archive", "eyrie-store"][..], &MILVUS_PARTS].concat(),
     )
 }
 
@@ -87,6 +119,14 @@ fn start(machine: &mut Machine) -> Result<Milvus> {
     let milvus = Milvus::start_tuned(&home, &machine.place, ENDPOINT, Storage::Folder, &[NO_COMPACTION])?;
     machine.start_backup()?;
     Ok(milvus)
+}
+
+/// Kills Milvus, and stops the backup and the store when the archive has everything.
+fn stop(machine: &mut Machine, milvus: &mut Milvus) -> Result<()> {
+    milvus.kill9()?;
+    machine.poll("Milvus's leases expire", || Ok(machine.run("etcdctl lease list")?.starts_with("found 0 leases")))?;
+    machine.wait_for_backup()?;
+    machine.stop()
 }
 
 fn undo_command(machine: &Machine) -> Result<String> {

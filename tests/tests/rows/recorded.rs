@@ -8,17 +8,17 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use eyrie_test_support::{assert_says, phrase, says};
 use eyrie_tests::binaries::source_dir;
+use eyrie_tests::caller::Caller;
 use eyrie_tests::files::paths_below;
 use eyrie_tests::milvus::{Milvus, Storage, has_woodpecker};
 use eyrie_tests::minio::{self, Minio};
 use eyrie_tests::peers;
+use eyrie_tests::revisions::{FIRST_COLLECTION, put_revisions};
 use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine};
 use serde_json::{Value, json};
 
 use super::woodpecker_peer::WoodpeckerPeer;
 
-/// The first key with this text is that of the first collection.
-const FIRST_COLLECTION: &str = "/collection-info/";
 /// Its rows are in a subfolder that repeats the path which its local storage had then.
 const NESTED_RECORDING: &str = "3.0.0-local";
 const RECORDING_SCRIPT: &str = "milvus_recording.py";
@@ -326,9 +326,8 @@ impl Scene {
 
     /// The same for the first key with this text.
     pub(super) fn put_revisions_around(&self, side: &str, text: &str) -> Result<()> {
-        let script = source_dir().join("python/put_revisions.py");
-        let arguments = format!("{ENDPOINT} milvus/revisions.jsonl {side} {text}");
-        self.machine.run(&format!("python3 -B '{}' {arguments}", script.display())).map(drop)
+        let lines = std::fs::read_to_string(self.machine.path("milvus/revisions.jsonl"))?;
+        put_revisions(&Caller::at(&self.machine.place, ENDPOINT)?, &lines, side, text)
     }
 
     pub(super) fn backup(&self, line: &str) -> Result<String> {

@@ -12,6 +12,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use eyrie_test_support::{assert_says, says};
 use eyrie_tests::binaries::source_dir;
+use eyrie_tests::caller::Caller;
+use eyrie_tests::revisions::put_revisions;
 use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine};
 use serde_json::{Value, json};
 
@@ -216,9 +218,7 @@ impl Scene {
             }
         }
 
-        std::fs::write(self.machine.path("next.jsonl"), json!({"Events": events}).to_string())?;
-        let script = source_dir().join("python/put_revisions.py");
-        self.machine.run(&format!("python3 -B '{}' {ENDPOINT} next.jsonl from ''", script.display())).map(drop)
+        put_revisions(&Caller::at(&self.machine.place, ENDPOINT)?, &json!({"Events": events}).to_string(), "from", "")
     }
 
     fn backup(&self, line: &str) -> Result<String> {

@@ -30,9 +30,11 @@ use eyrie_unguarded::archive::catalog::OpenOptions;
 use eyrie_unguarded::archive::index::read_index;
 use tonic::transport::{Channel, Endpoint};
 
+pub(crate) mod days;
 #[path = "../../../milvus/tests/common/escape.rs"]
 mod escape;
 pub(crate) mod manifest;
+pub(crate) mod sample;
 #[path = "../../../milvus/tests/version_3/segment.rs"]
 pub(crate) mod segment;
 pub(crate) mod snapshot;

@@ -21,10 +21,10 @@ use eyrie_unguarded::Unguarded;
 use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 use tempfile::TempDir;
 
-use super::pack_upkeep::{aged, flip};
-use super::replica::{assert_intact, read, short_policy, state};
-use super::sample::{HOUR, Sample, contents, copy_of, now, stored_full};
-use crate::common::{Segment, backup, open_without_keys, start_source, start_tail};
+use super::pack_upkeep::flip;
+use crate::common::days::{aged, assert_intact, read, short_policy, state};
+use crate::common::open_without_keys;
+use crate::common::sample::{HOUR, Sample, contents, copy_of, now, stored_full};
 
 /// Twelve days with a full snapshot each, an object each that the next day no longer needs, and two new orphans.
 async fn archive() -> Sample {
@@ -203,7 +203,7 @@ async fn index_line(bucket: &Bucket, catalog: &Catalog) -> RecordBody {
     let line = catalog.current();
     let uses = vec![ReferencedRange { timeline: line.id, from: line.newest_revision().unwrap(), to: None }];
     let len = packed.plain.len;
-    let entry = super::sample::entry(source, packed.plain, packed.stored, catalog.lived_at(now()), uses);
+    let entry = crate::common::sample::entry(source, packed.plain, packed.stored, catalog.lived_at(now()), uses);
     let piece = encode_piece(&[Line::Mirrored(entry)]);
     let name = |wrap| names::index(Seq(999), "late", wrap);
     let piece = eyrie_unguarded::archive::upload::bytes(bucket, &nobody, name, piece.into()).await.unwrap().stored;
@@ -404,25 +404,6 @@ async fn a_stream_that_outlasts_a_release_is_held_again() {
     futures::StreamExt::next(&mut stream).await.unwrap().unwrap();
     run(&bucket).await.unwrap();
     assert!(bucket.stat("objects/files/day-01").await.unwrap().is_some());
-}
-
-#[tokio::test]
-async fn a_running_backup_spares_the_objects_of_a_reader_that_began_after_the_survey() {
-    let archive = aged().await.0.bucket;
-    let survey = Survey::read(&open_without_keys(&archive), short_policy()).await.unwrap();
-    let silent = eyrie_object_storage::progress::Reporter::none();
-    let reader = open_without_keys(&archive);
-    reader.hold_all(&[(TimelineId(1), Revision(25))], &silent).await;
-
-    let (etcd, milvus, _) = start_source(&Segment::recorded()).await;
-    let (handle, stop) = start_tail(backup(&etcd, Some(&milvus), &archive).await);
-    handle.expire(survey).await.unwrap();
-    stop.await;
-    reader.release_holds().await;
-
-    let files = contents(&archive).await;
-    assert!(files.contains_key("objects/files/day-1") && !files.contains_key("objects/files/day-2"));
-    assert_eq!(state(&read(&archive).await, 25), Completeness::Complete);
 }
 
 #[tokio::test]

@@ -14,8 +14,8 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_repository::change::{Event, RevisionChanges};
 use prost::Message;
 
-use super::sample::now;
 use crate::common::manifest::Manifest;
+use crate::common::sample::now;
 
 /// States of a segment, as numbered by Milvus.
 const GROWING: i32 = 2;

@@ -4,8 +4,9 @@ use eyrie_archive::holds::{Held, Released};
 use eyrie_archive::retention::plan_forget;
 use eyrie_archive::{Completeness, RecordBody, Revision, TimelineId};
 
-use super::replica::{assert_intact, copier, days, expire_origin, read, run, short_policy, state};
-use super::sample::hasty;
+use super::replica::{copier, expire_origin, run};
+use crate::common::days::{assert_intact, days, read, short_policy, state};
+use crate::common::sample::hasty;
 
 #[tokio::test]
 async fn a_hold_keeps_its_point_with_its_objects_in_the_archive_and_in_the_replica() {

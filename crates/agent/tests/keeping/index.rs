@@ -20,8 +20,8 @@ use eyrie_unguarded::Unguarded;
 use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 use eyrie_unguarded::archive::index::{read_index, rebuild};
 
-use super::sample::{HOUR, Sample, contents, copy_of};
 use crate::common::open_without_keys;
+use crate::common::sample::{HOUR, Sample, contents, copy_of};
 
 /// Three index files and two chains; the names have unusual characters.
 async fn archive(sample: &mut Sample) {
@@ -41,7 +41,7 @@ async fn look(bucket: &Bucket) -> Report {
 
 async fn mended(bucket: &Bucket, keys: &Identities) -> eyrie_repository::Result<(Catalog, Index)> {
     let mut writer = Writer::join(bucket, &OpenOptions::default()).await.unwrap();
-    let milvus = super::sample::hasty();
+    let milvus = crate::common::sample::hasty();
     for name in ["files/a", "files/b.zst", "files/c d%.age", "files/e", "files/f", "files/ü"] {
         milvus.with_any_name().put(name, format!("the object {name}")).await.unwrap();
     }
@@ -268,7 +268,7 @@ async fn a_backup_continues_after_a_guest_and_does_not_wait_for_one() {
         sealed_to: Vec::new(),
         program: None,
     };
-    let draft = catalog.draft(&guest, super::sample::now(), RecordBody::WriterTookOver(took_over)).unwrap();
+    let draft = catalog.draft(&guest, crate::common::sample::now(), RecordBody::WriterTookOver(took_over)).unwrap();
     sample.bucket.put(draft.name().as_str(), draft.bytes().to_vec()).await.unwrap();
     Writer::join(&sample.bucket, &options).await.unwrap();
 }
@@ -346,7 +346,7 @@ async fn an_answer_that_is_cut_off_is_no_damage() {
 async fn damaged_objects_are_copied_again_and_those_that_are_nowhere_are_named() {
     let mut sample = Sample::open(50).await;
     archive(&mut sample).await;
-    let milvus = super::sample::hasty();
+    let milvus = crate::common::sample::hasty();
     for name in ["files/a", "files/e"] {
         milvus.put(name, format!("the object {name}")).await.unwrap();
     }

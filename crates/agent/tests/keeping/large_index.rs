@@ -16,7 +16,7 @@ use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 use eyrie_unguarded::archive::index::{open_lookup, read_index, rebuild, store_sorted};
 
 use super::packs::{logs_of, references_to};
-use super::sample::{Sample, contents, hasty};
+use crate::common::sample::{Sample, contents, hasty};
 
 /// All logs have six digits, so that their names sort like their numbers.
 const FIRST_LOG: usize = 100_000;

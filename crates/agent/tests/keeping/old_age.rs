@@ -23,8 +23,8 @@ use eyrie_repository::progress::Reporter;
 use eyrie_unguarded::Unguarded;
 use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 
-use super::sample::contents;
 use crate::common::open_without_keys;
+use crate::common::sample::contents;
 
 const LINE: TimelineId = TimelineId(1);
 const STEPS_PER_DAY: i64 = 144;

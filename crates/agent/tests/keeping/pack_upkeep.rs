@@ -4,13 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use eyrie_archive::names::{self, Encoding};
-use eyrie_archive::record::{Expired, IndexMerged, ObjectsMirrored, Plain, Stored};
+use eyrie_archive::record::{Expired, IndexMerged, Stored};
 use eyrie_archive::retention::{self, plan_repack};
-use eyrie_archive::{
-    Completeness, Line, Period, Policy, RecordBody, ReferencedRange, Revision, Sha256, SourcePath, TimelineId,
-    UnixMillis, index, packs,
-};
-use eyrie_capture::maintenance::expire::{self, Deleted, ExpiryResult, Survey};
+use eyrie_archive::{Completeness, Period, Policy, RecordBody, Revision, Sha256, TimelineId, UnixMillis, index, packs};
+use eyrie_capture::maintenance::expire::{self, Deleted, ExpiryResult};
 use eyrie_capture::maintenance::repair_from::{repair_from, repair_pack_contents};
 use eyrie_capture::maintenance::requests;
 use eyrie_capture::maintenance::verify::{CheckDepth, Report, verify};
@@ -23,14 +20,11 @@ use eyrie_test_support::{assert_says, phrase};
 use eyrie_unguarded::Unguarded;
 use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 use eyrie_unguarded::archive::index::{read_index, store_sorted};
-use eyrie_unguarded::archive::pack::PackWriter;
 
-use super::replica::{add_day, assert_intact, copier, days, read, run, short_policy, state};
-use super::sample::{HOUR, Sample, contents, copy_of, entry, hasty, now};
-use crate::common::{Segment, backup, open_archive, open_without_keys, start_source, start_tail};
-
-/// Length of each packed object.
-const LEN: usize = 2000;
+use super::replica::{copier, run};
+use crate::common::days::{LEN, add_day, add_pack, aged, assert_intact, days, read, short_policy, state};
+use crate::common::sample::{HOUR, Sample, contents, copy_of, hasty, now};
+use crate::common::{open_archive, open_without_keys};
 
 #[tokio::test]
 async fn damage_to_a_pack_is_reported_for_each_object_with_its_revisions() {
@@ -117,25 +111,6 @@ async fn killed_after_any_change_retention_deletes_and_replaces_only_what_is_unu
         assert_eq!(exist, [false, true, true], "killed at call {call}");
         assert!(!packs_in_use(&bucket).await.contains(&sparse), "killed at call {call}");
     }
-}
-
-#[tokio::test]
-async fn a_running_backup_deletes_and_replaces_packs() {
-    let (sample, [unused, sparse, _]) = aged().await;
-    let archive = sample.bucket;
-    let (etcd, milvus, _) = start_source(&Segment::recorded()).await;
-    let (handle, stop) = start_tail(backup(&etcd, Some(&milvus), &archive).await);
-
-    let outcome =
-        handle.expire(Survey::read(&open_without_keys(&archive), short_policy()).await.unwrap()).await.unwrap();
-    assert_eq!((outcome.unfinished, outcome.prepared.repacked.objects), (None, 1));
-    assert!(archive.stat(&unused).await.unwrap().is_none() && archive.stat(&sparse).await.unwrap().is_some());
-
-    let at_once = Policy { min_age: Period::hours(0), superseded: Period::hours(0), ..short_policy() };
-    handle.expire(Survey::read(&open_without_keys(&archive), at_once).await.unwrap()).await.unwrap();
-    assert!(archive.stat(&sparse).await.unwrap().is_none());
-    stop.await;
-    assert_intact(&archive).await;
 }
 
 #[tokio::test]
@@ -357,43 +332,6 @@ async fn a_round_reads_only_the_index_files_that_are_new() {
     run(&mut copier).await;
     assert_eq!(calls_below(&faults, names::INDEX) - before, 1);
     assert_eq!(assert_intact(&replica).await.objects, 5);
-}
-
-/// An archive of a week, with packs that a short retention leaves unused, mostly unused and mostly used.
-pub(super) async fn aged() -> (Sample, [String; 3]) {
-    let mut sample = days(0..1).await;
-    let old = Some(15);
-    let unused = add_pack(&mut sample, &[("u1", 10, old), ("u2", 10, old)]).await;
-    let sparse = add_pack(&mut sample, &[("s1", 10, None), ("s2", 10, old), ("s3", 10, old), ("s4", 10, old)]).await;
-    let dense = add_pack(&mut sample, &[("d1", 10, None), ("d2", 10, None), ("d3", 10, old)]).await;
-    for day in 1..6 {
-        add_day(&mut sample, day).await;
-    }
-    (sample, [unused, sparse, dense])
-}
-
-/// Records objects in one pack, with the revisions that need them. Returns the pack's name.
-async fn add_pack(sample: &mut Sample, objects: &[(&str, i64, Option<i64>)]) -> String {
-    let mut pack = PackWriter::default();
-    let mut lines = Vec::new();
-    for (name, from, to) in objects {
-        let content: Vec<u8> = name.bytes().cycle().take(LEN).collect();
-        let (source, len, sha256) = (SourcePath::new(*name).unwrap(), LEN as u64, Sha256::of(&content));
-        let path = names::object(&source, Encoding::default()).unwrap();
-        let stored = Stored { path, len, hash: sha256.into(), locked_until_ms: None };
-        let uses = vec![ReferencedRange { timeline: TimelineId(1), from: Revision(*from), to: to.map(Revision) }];
-        let entry = entry(source, Plain { len, sha256 }, stored, sample.catalog.lived_at(sample.now), uses);
-        lines.push(Line::Mirrored(pack.add(&entry, &content).unwrap()));
-    }
-    let name = names::pack(pack.id()).to_string();
-    pack.store(&sample.bucket).await.unwrap();
-
-    let piece = store_sorted(&sample.bucket, &sample.catalog, lines.into_iter()).await.unwrap();
-    let (objects, bytes) = (objects.len() as u64, (objects.len() * LEN) as u64);
-    let record =
-        ObjectsMirrored { piece, objects, bytes, stored_bytes: bytes, mirrored_to: None, repaired: Vec::new() };
-    sample.write(RecordBody::ObjectsMirrored(record)).await;
-    name
 }
 
 /// Merges the index into a list with one part. Returns the part's name and the record.

@@ -19,7 +19,7 @@ use eyrie_unguarded::archive::index::{read_index, rebuild, store_sorted};
 use eyrie_unguarded::archive::pack::PackWriter;
 use prost::Message;
 
-use super::sample::{Sample, contents, hasty};
+use crate::common::sample::{Sample, contents, hasty};
 
 const OBJECTS: i64 = 150;
 const REVISION: Revision = Revision(10);
@@ -177,7 +177,7 @@ async fn a_damaged_object_in_a_pack_is_not_adopted_and_can_be_repaired() {
     archive.put(names::pack(at.pack).as_str(), pack).await.unwrap();
     assert!(download::object(&archive, &Identities::default(), &victim).await.is_err());
 
-    let without_index = super::sample::copy_of(&contents(&archive).await).await;
+    let without_index = crate::common::sample::copy_of(&contents(&archive).await).await;
     for file in scene.files(names::INDEX).await {
         without_index.delete(&file).await.unwrap();
     }

@@ -32,7 +32,7 @@ use eyrie_unguarded::archive::segment::Segment;
 use eyrie_unguarded::archive::{download, upload};
 
 use super::fast_milvus::{Chance, Milvus};
-use super::sample::{HOUR, hasty, now, stored_full};
+use crate::common::sample::{HOUR, hasty, now, stored_full};
 
 const HISTORIES: [u64; 2] = [250, 10_000];
 const STEPS: u64 = 80;

@@ -13,7 +13,7 @@ use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 use eyrie_unguarded::archive::index::{read_index, store_sorted};
 
 use super::packs::references_to;
-use super::sample::{Sample, hasty};
+use crate::common::sample::{Sample, hasty};
 
 const REVISION: Revision = Revision(10);
 

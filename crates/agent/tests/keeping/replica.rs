@@ -3,15 +3,13 @@
 use eyrie_archive::record::{HoleFound, HoleHealed, Progress, Segment, TailMerged};
 use eyrie_archive::retention::{self, ByUse, Rule};
 use eyrie_archive::{
-    Catalog, Completeness, Period, Policy, RecordBody, Revision, Seq, SourcePath, StoredPath, TimelineId, names,
+    Completeness, Period, Policy, RecordBody, Revision, Seq, SourcePath, StoredPath, TimelineId, names,
 };
 use eyrie_capture::maintenance::repair_from::repair_from;
 use eyrie_capture::maintenance::replica::{Copier, CopyReport};
 use eyrie_capture::maintenance::requests;
-use eyrie_capture::maintenance::verify::{CheckDepth, Report, verify};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
-use eyrie_repository::progress::Reporter;
 use eyrie_repository::{Archive, ErrorKind, Result};
 use eyrie_test_support::assert_says;
 use eyrie_unguarded::Unguarded;
@@ -20,8 +18,9 @@ use eyrie_unguarded::archive::index::read_index;
 use eyrie_unguarded::archive::upload;
 use futures::FutureExt;
 
-use super::sample::{HOUR, Sample, contents, copy_of, hasty};
+use crate::common::days::{add_day, assert_intact, check, days, read, short_policy, state};
 use crate::common::open_without_keys;
+use crate::common::sample::{HOUR, Sample, contents, copy_of, hasty};
 
 #[tokio::test]
 async fn killed_at_any_call_the_replica_has_the_old_state_or_the_new_one() {
@@ -301,25 +300,6 @@ async fn a_replica_can_be_copied_and_merges_its_index() {
     assert_intact(&second).await;
 }
 
-/// An archive with a snapshot, an object and two segments for each day. Day 0 has the revisions 10 to 20.
-pub(super) async fn days(days: std::ops::Range<i64>) -> Sample {
-    let mut sample = Sample::open(12 * 24).await;
-    for day in days {
-        add_day(&mut sample, day).await;
-    }
-    sample
-}
-
-pub(super) async fn add_day(sample: &mut Sample, day: i64) {
-    let revision = 10 + day * 10;
-    sample.now.0 += 23 * HOUR;
-    sample.full(revision).await;
-    sample.objects(&[(&format!("files/day-{day}"), revision, Some(revision + 9))]).await;
-    sample.cut(revision + 1, revision + 5).await;
-    sample.cut(revision + 6, revision + 10).await;
-    sample.verified().await;
-}
-
 async fn merge(sample: &mut Sample, first: i64, last: i64) -> StoredPath {
     let (first, last) = (Revision(first), Revision(last));
     let parts: Vec<_> = sample.catalog.current().tail.range(first..=last).map(|(_, piece)| &piece.segment).collect();
@@ -336,10 +316,6 @@ async fn merge(sample: &mut Sample, first: i64, last: i64) -> StoredPath {
     };
     sample.write(RecordBody::TailMerged(TailMerged { segment })).await;
     packed.stored.path
-}
-
-pub(super) fn short_policy() -> Policy {
-    Policy { fulls: Vec::new(), keep_last: 1, tail: Period::hours(30), min_age: Period::hours(1), ..Policy::default() }
 }
 
 pub(super) async fn expire_origin(sample: &mut Sample) {
@@ -364,22 +340,4 @@ async fn copy(origin: &Bucket, replica: &Bucket) -> Result<CopyReport> {
 
 pub(super) async fn run(copier: &mut Copier) -> CopyReport {
     copier.copy(&eyrie_object_storage::progress::Reporter::none()).await.unwrap()
-}
-
-pub(super) async fn read(bucket: &Bucket) -> Catalog {
-    Archive::of(bucket).read_catalog().await.unwrap().whole().unwrap()
-}
-
-pub(super) fn state(catalog: &Catalog, revision: i64) -> Completeness {
-    catalog.verdict(catalog.timeline(TimelineId(1)).unwrap(), Revision(revision)).state
-}
-
-async fn check(bucket: &Bucket) -> Report {
-    verify(&Archive::of(bucket), CheckDepth::Data, &Reporter::none()).await.unwrap()
-}
-
-pub(super) async fn assert_intact(bucket: &Bucket) -> Report {
-    let report = check(bucket).await;
-    assert!(report.is_well(), "{report:#?}");
-    report
 }

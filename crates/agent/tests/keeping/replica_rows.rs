@@ -7,8 +7,9 @@ use eyrie_capture::maintenance::replica::CopyReport;
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_unguarded::archive::upload;
 
-use super::replica::{add_day, assert_intact, copier, days, expire_origin, read, run, short_policy};
-use super::sample::{Sample, contents, hasty};
+use super::replica::{copier, expire_origin, run};
+use crate::common::days::{add_day, assert_intact, days, read, short_policy};
+use crate::common::sample::{Sample, contents, hasty};
 
 const LOG: UnixMillis = UnixMillis(1);
 

@@ -12,10 +12,10 @@ use eyrie_repository::progress::Reporter;
 use eyrie_test_support::assert_says;
 use eyrie_unguarded::Unguarded;
 
-use super::pack_upkeep::{aged, flip};
-use super::replica::{add_day, assert_intact};
-use super::sample::{contents, copy_of};
+use super::pack_upkeep::flip;
+use crate::common::days::{add_day, aged, assert_intact};
 use crate::common::open_without_keys;
+use crate::common::sample::{contents, copy_of};
 
 #[tokio::test]
 async fn the_shards_read_each_file_once_and_the_final_step_none() {

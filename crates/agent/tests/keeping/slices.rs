@@ -15,9 +15,9 @@ use eyrie_repository::progress::Reporter;
 use eyrie_unguarded::Unguarded;
 use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 
-use super::pack_upkeep::{aged, calls_below, flip};
-use super::replica::{add_day, days, short_policy};
-use super::sample::contents;
+use super::pack_upkeep::{calls_below, flip};
+use crate::common::days::{add_day, aged, days, short_policy};
+use crate::common::sample::contents;
 
 #[tokio::test]
 async fn a_pass_reads_each_file_once_and_oldest_first_although_every_slice_has_a_new_machine() {

@@ -19,7 +19,7 @@ use eyrie_unguarded::Unguarded;
 use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 use futures::FutureExt;
 
-use super::sample::{Sample, contents, copy_of};
+use crate::common::sample::{Sample, contents, copy_of};
 
 /// Two chains, three objects, an old checkpoint and a newer one.
 async fn archive() -> Sample {

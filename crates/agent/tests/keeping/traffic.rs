@@ -18,7 +18,7 @@ use eyrie_unguarded::Unguarded;
 use tokio::time::Instant;
 
 use super::packs::references_to;
-use super::sample::{Sample, contents, hasty};
+use crate::common::sample::{Sample, contents, hasty};
 
 fn memory(name: &str) -> BucketConfig {
     BucketConfig::new(BucketUrl::parse(&format!("memory:traffic-{name}")).unwrap())

@@ -490,18 +490,3 @@ fn the_table_is_sound() {
         assert!(computed || takes_empty || values::check(flag.kind, flag.default).is_ok(), "{}", flag.name);
     }
 }
-
-/// The table has every flag in etcd's help.
-#[test]
-fn peer_no_flag_of_upstream_is_missing() {
-    let binary = eyrie_test_support::peers::etcd().unwrap().join("etcd");
-    let help = std::process::Command::new(binary).arg("--help").output().unwrap();
-    let help = [help.stdout, help.stderr].concat();
-    let help = String::from_utf8_lossy(&help);
-    let found: Vec<_> = help.lines().filter_map(|line| line.trim().strip_prefix("--")).collect();
-    assert!(found.len() > 80, "{help}");
-    for line in found {
-        let name = line.split([' ', '=', '\'', ')']).next().unwrap_or_default();
-        assert!(flags::find(name).is_some(), "--{name}");
-    }
-}

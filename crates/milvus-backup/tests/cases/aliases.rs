@@ -6,8 +6,7 @@ use eyrie_milvus_backup::restore::{self, Options};
 use eyrie_test_support::assert_says;
 use futures::TryStreamExt;
 
-use super::newer::world_of_version;
-use crate::environment::{World, suffix};
+use crate::environment::{World, suffix, world_of_version};
 
 /// A backup `one` of `birds` with the alias `old`. The collection has got the alias `new` since.
 async fn world_with_aliases(version: &str, format: Format) -> World {

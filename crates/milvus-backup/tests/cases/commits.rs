@@ -7,8 +7,8 @@ use eyrie_milvus_backup::create::{self, Format};
 use eyrie_milvus_backup::restore::Options;
 use eyrie_test_support::{assert_says, phrase, says};
 
-use super::newer::{rows, world_of_version};
-use crate::environment::{record_warnings, suffix};
+use super::newer::rows;
+use crate::environment::{record_warnings, suffix, world_of_version};
 use crate::fake_milvus::{NOW, Segment};
 
 #[tokio::test]

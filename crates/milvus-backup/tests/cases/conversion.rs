@@ -6,8 +6,7 @@ use eyrie_milvus_backup::restore::Options;
 use futures::TryStreamExt;
 
 use super::killed::assert_nothing_is_left;
-use super::newer::world_of_version;
-use crate::environment::World;
+use crate::environment::{World, world_of_version};
 use crate::fake_milvus::{NOW, Segment};
 
 /// A backup `one` of `birds`, in which the key 1 has two rows and the key 2 is deleted. Milvus's collection is empty.

@@ -5,8 +5,8 @@ use eyrie_milvus_backup::ErrorKind;
 use eyrie_milvus_backup::create::Format;
 use eyrie_milvus_backup::restore::{self, Options};
 
-use super::newer::{rows, world_of_version};
-use crate::environment::{World, record_warnings, suffix};
+use super::newer::rows;
+use crate::environment::{World, record_warnings, suffix, world_of_version};
 use crate::fake_milvus::Segment;
 
 /// A backup `one` of a loaded collection with 12 rows, and an L0 segment of their partition that deletes 2.

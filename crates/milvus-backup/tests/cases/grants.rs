@@ -5,8 +5,7 @@ use eyrie_milvus_backup::{create, restore};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_test_support::assert_says;
 
-use super::newer::world_of_version;
-use crate::environment::{World, suffix};
+use crate::environment::{World, suffix, world_of_version};
 
 /// A backup `one` with a collection and a role with these privileges, which Milvus has lost since.
 async fn world_with_grants(privileges: &[&str]) -> World {

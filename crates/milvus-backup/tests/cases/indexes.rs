@@ -5,8 +5,7 @@ use eyrie_milvus_backup::ErrorKind;
 use eyrie_milvus_backup::create::Format;
 use eyrie_milvus_backup::restore::Options;
 
-use super::newer::world_of_version;
-use crate::environment::suffix;
+use crate::environment::{suffix, world_of_version};
 
 #[tokio::test]
 async fn a_rejected_index_costs_no_rows_and_the_next_run_creates_it_with_its_altered_properties() {

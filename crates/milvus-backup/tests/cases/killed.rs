@@ -1,7 +1,5 @@
 //! Interrupts the process at every call: to Milvus, before and after the call takes effect, and to each bucket.
 
-use std::future::Future;
-
 use eyrie_milvus::logical::BackupName;
 use eyrie_milvus_backup::restore::{self, Action};
 use eyrie_milvus_backup::store::State;
@@ -11,19 +9,8 @@ use eyrie_object_storage::testing::faults::FaultInjector;
 use eyrie_test_support::{assert_says, says};
 use futures::TryStreamExt;
 
-use crate::environment::{World, suffix, world, world_of};
+use crate::environment::{World, suffix, until, world, world_of};
 use crate::fake_milvus::Held;
-
-/// Runs until the call with this number is held, and aborts there; returns the result if the run ended before.
-pub(super) async fn until<T>(world: &World, number: usize, held: Held, run: impl Future<Output = T>) -> Option<T> {
-    let done = tokio::select! {
-        biased;
-        () = world.fake_milvus.hold(number, held) => None,
-        done = run => Some(done),
-    };
-    world.fake_milvus.let_go();
-    done
-}
 
 /// Asserts that a restore left nothing with the backup or in Milvus's storage.
 pub(super) async fn assert_nothing_is_left(world: &World) {

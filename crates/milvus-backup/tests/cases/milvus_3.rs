@@ -12,8 +12,7 @@ use eyrie_milvus_backup::restore::{self, Options};
 use eyrie_test_support::assert_says;
 use futures::TryStreamExt;
 
-use super::newer::world_of_version;
-use crate::environment::{World, suffix};
+use crate::environment::{World, suffix, world_of_version};
 
 const TTL: &str = "collection.ttl.seconds";
 const VARCHAR: i32 = 21;

@@ -4,27 +4,13 @@ use eyrie_milvus::logical::{BackupName, CollectionName, Renames};
 use eyrie_milvus::salvage::PrimaryKey;
 use eyrie_milvus_backup::create::{self, Format, Options};
 use eyrie_milvus_backup::restore::{self, Changes, Single, Without};
-use eyrie_milvus_backup::store::State;
 use eyrie_milvus_backup::{ErrorKind, verify};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_test_support::{assert_says, says};
 use futures::{StreamExt, TryStreamExt, future, stream};
 
-use super::killed::until;
-use crate::environment::{World, suffix, world};
+use crate::environment::{World, suffix, until, world_of_version};
 use crate::fake_milvus::{Held, Segment};
-
-/// A test environment with this Milvus version and a REST API.
-pub(super) async fn world_of_version(version: &str) -> World {
-    with_version(world().await, version).await
-}
-
-pub(super) async fn with_version(mut world: World, version: &str) -> World {
-    world.fake_milvus.has_version(version);
-    world.settings.milvus.rest = world.fake_milvus.serve_rest().await;
-    world.clients.milvus = eyrie_milvus_backup::Milvus::connect(&world.settings.milvus).await.unwrap();
-    world
-}
 
 impl World {
     pub(super) async fn created_as(&self, name: &str, format: Format) -> create::Created {
@@ -191,40 +177,6 @@ async fn collections_get_what_is_wanted_otherwise() {
         "{:?}",
         world.fake_milvus.asked()
     );
-}
-
-/// Interrupted at every call to Milvus, the repeated backup is complete, and no snapshot remains that would keep files
-/// forever.
-#[tokio::test]
-async fn heavy_exports_are_killed_at_every_call_to_milvus() {
-    let mut calls = usize::MAX;
-    for held in [Held::Before, Held::After] {
-        for number in 1..calls {
-            let world = world_of_version("v3.0.1").await;
-            world.fake_milvus.add("birds", &[(4, 1)]).await;
-            let done = until(&world, number, held, world.create("one")).await;
-            let at_its_end = done.is_some();
-            if let Some(done) = done {
-                assert!(done.unwrap().failed.is_empty());
-            } else {
-                assert!(matches!(world.states().await.as_slice(), [] | [(_, State::Incomplete)]), "{held:?} {number}");
-                world.create("one").await.unwrap();
-            }
-            assert_eq!(world.fake_milvus.snapshots(), Vec::<String>::new(), "{held:?} {number}");
-            let name = BackupName::parse("one").unwrap();
-            let found = verify::verify(&world.clients.store, &name, true, &Reporter::none()).await.unwrap();
-            assert_eq!(found.faults, Vec::<String>::new(), "{held:?} {number}");
-            let rows: Vec<_> = world.clients.store.bucket().list("one/bundle/").try_collect().await.unwrap();
-            // Eight insert logs, one delta log, the segment file and the description: all from the same export.
-            assert_eq!(rows.len(), 11, "{held:?} {number}: {rows:?}");
-            // A read-only call is never held after it takes effect.
-            if at_its_end && held == Held::Before {
-                assert!(number > 12, "only {number} calls");
-                calls = number;
-                break;
-            }
-        }
-    }
 }
 
 /// Interrupted at every call to Milvus, the same restore resumes, or reports that the name may be taken by the earlier

@@ -3,8 +3,7 @@
 use eyrie_milvus_backup::restore::Options;
 use eyrie_test_support::assert_says;
 
-use super::newer::world_of_version;
-use crate::environment::{RestClient, served, world, world_in};
+use crate::environment::{RestClient, served, world, world_in, world_of_version};
 
 #[tokio::test]
 async fn backup_by_a_user_who_may_not_see_every_collection_warns() {

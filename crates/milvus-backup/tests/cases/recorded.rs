@@ -21,8 +21,7 @@ use eyrie_test_support::{assert_says, phrase};
 use futures::TryStreamExt;
 use serde::Deserialize;
 
-use super::newer::{with_version, world_of_version};
-use crate::environment::{World, suffix, world_in};
+use crate::environment::{World, suffix, with_version, world_in, world_of_version};
 
 /// Fields of `notes`.
 const KEY: i64 = 100;

@@ -4,9 +4,8 @@ use eyrie_milvus_backup::create::Format;
 use eyrie_milvus_backup::restore::Options;
 use eyrie_test_support::assert_says;
 
-use super::killed::{assert_nothing_is_left, until};
-use super::newer::world_of_version;
-use crate::environment::World;
+use super::killed::assert_nothing_is_left;
+use crate::environment::{World, until, world_of_version};
 use crate::fake_milvus::Held;
 
 /// A backup `one` of `birds` with 9 live rows. Milvus has 20 other rows under that name, with the alias `current`, and a grant.

@@ -17,8 +17,7 @@ use eyrie_test_support::assert_says;
 use futures::TryStreamExt;
 
 use self::segment::{backfilled_files, collection, info, prose};
-use super::newer::world_of_version;
-use crate::environment::World;
+use crate::environment::{World, world_of_version};
 
 /// A backup `one`, as an export writes it.
 async fn world_with_backup() -> World {

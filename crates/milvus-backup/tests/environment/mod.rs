@@ -14,7 +14,7 @@ use eyrie_object_storage::progress::{Event, Reporter};
 use eyrie_object_storage::testing::faults::FaultInjector;
 use futures::TryStreamExt;
 
-use crate::fake_milvus::FakeMilvus;
+use crate::fake_milvus::{FakeMilvus, Held};
 use crate::format_rules::breaches;
 
 /// Milvus, its storage and the backups.
@@ -180,4 +180,27 @@ impl RestClient {
     pub(crate) async fn delete(&self, path: &str) -> (u16, serde_json::Value) {
         ask(self.http.delete(format!("{}{path}", self.url))).await
     }
+}
+
+/// A test environment with this Milvus version and a REST API.
+pub(crate) async fn world_of_version(version: &str) -> World {
+    with_version(world().await, version).await
+}
+
+pub(crate) async fn with_version(mut world: World, version: &str) -> World {
+    world.fake_milvus.has_version(version);
+    world.settings.milvus.rest = world.fake_milvus.serve_rest().await;
+    world.clients.milvus = eyrie_milvus_backup::Milvus::connect(&world.settings.milvus).await.unwrap();
+    world
+}
+
+/// Runs until the call with this number is held, and aborts there; returns the result if the run ended before.
+pub(crate) async fn until<T>(world: &World, number: usize, held: Held, run: impl Future<Output = T>) -> Option<T> {
+    let done = tokio::select! {
+        biased;
+        () = world.fake_milvus.hold(number, held) => None,
+        done = run => Some(done),
+    };
+    world.fake_milvus.let_go();
+    done
 }

@@ -9,7 +9,7 @@ use crate::limits::PART_BYTES;
 use crate::{Error, ErrorKind};
 
 /// Runs all tests that apply to every store. The bucket must be empty.
-pub(crate) async fn run(bucket: &Bucket) {
+pub async fn run(bucket: &Bucket) {
     objects_come_back_whole(bucket).await;
     ranges_are_exact(bucket).await;
     a_name_is_written_once(bucket).await;
@@ -162,7 +162,7 @@ async fn this_program_names_only_what_all_stores_hold(bucket: &Bucket) {
 }
 
 /// Checks names that differ only in ways that some clients normalize, for stores that accept any name.
-pub(crate) async fn names_are_kept_byte_for_byte(bucket: &Bucket) {
+pub async fn names_are_kept_byte_for_byte(bucket: &Bucket) {
     let names = [
         "c",
         "/c",
@@ -195,6 +195,7 @@ pub(crate) async fn names_are_kept_byte_for_byte(bucket: &Bucket) {
 
 /// Like [`names_are_kept_byte_for_byte`], for names with control characters and the components `.` and `..`, which not
 /// every store accepts.
+#[cfg(test)]
 pub(crate) async fn dots_and_control_characters_are_names(bucket: &Bucket) {
     let names = ["..", ".", "../c", "./c", "a/../c", "a/./c", "a/c/..", "a/c/.", "a\nb", "a\tb", "a\u{1}b", "a\u{7f}b"];
     let bucket = bucket.below("dots").unwrap().with_any_name();
@@ -241,6 +242,7 @@ async fn hold(bucket: &Bucket, names: &[&str]) {
 }
 
 /// A folder rejects names that are not valid paths below it in every call.
+#[cfg(test)]
 pub(crate) async fn a_folder_refuses_what_is_no_path(bucket: &Bucket) {
     let bucket = bucket.with_any_name();
     for key in ["/etc/passwd", "../up", "a/../../up", "a//b", "a/", "./a", "a\0b", ".eyrie-tmp-1", &"x".repeat(256)] {

@@ -88,6 +88,10 @@ impl AgentRequest {
 
     /// Chooses a folder in `parent` that has no other configuration or owner. `milvus_file` has Milvus's restored settings.
     pub(super) fn plan(&self, parent: &Path, milvus_file: &Path) -> Result<PlannedAgent> {
+        self.plan_for_user(rustix::process::geteuid().as_raw(), parent, milvus_file)
+    }
+
+    fn plan_for_user(&self, user: u32, parent: &Path, milvus_file: &Path) -> Result<PlannedAgent> {
         let mut name = AgentFolder::NAME.to_owned();
         let mut number = 1;
         loop {
@@ -95,7 +99,6 @@ impl AgentRequest {
             let file = planned.folder.config();
             let is_free =
                 !file.exists() || std::fs::read_to_string(&file).is_ok_and(|text| text == planned.files.config);
-            let user = rustix::process::geteuid().as_raw();
             let is_foreign = planned.folder.0.symlink_metadata().is_ok_and(|entry| entry.uid() != user);
             if is_free && !is_foreign {
                 return Ok(planned);
@@ -203,11 +206,13 @@ agent: {drill-command: canary, notify: [{command: [canary]}, {webhook-from: !fil
 ";
 
     fn plan(parent: &Path) -> PlannedAgent {
+        request().plan(parent, Path::new("/user.yaml")).unwrap()
+    }
+
+    fn request() -> AgentRequest {
         let setup = Setup { backup: ARCHIVED.to_owned(), ..Setup::default() };
         let ask = |title: &str| title.ends_with(&phrase!("milvus_password_is_asked_for")).then(|| Secret::new("typed"));
-        let request =
-            AgentRequest::new(&setup, &setup.config().unwrap(), false, None, "/bin/eyrie".into(), &ask).unwrap();
-        request.plan(parent, Path::new("/user.yaml")).unwrap()
+        AgentRequest::new(&setup, &setup.config().unwrap(), false, None, "/bin/eyrie".into(), &ask).unwrap()
     }
 
     #[test]
@@ -252,12 +257,14 @@ agent: {drill-command: canary, notify: [{command: [canary]}, {webhook-from: !fil
     }
 
     #[test]
-    fn heavy_the_folder_of_another_user_gets_no_secrets() {
+    fn the_folder_of_another_user_gets_no_secrets() {
         let dir = tempfile::tempdir().unwrap();
         let foreign = dir.path().join(AgentFolder::NAME);
         std::fs::create_dir(&foreign).unwrap();
-        std::os::unix::fs::chown(&foreign, Some(4711), None).expect("this test needs root");
-        assert_ne!(plan(dir.path()).folder.0, foreign);
+        assert_eq!(plan(dir.path()).folder.0, foreign);
+
+        let stranger = foreign.metadata().unwrap().uid() + 1;
+        assert_ne!(request().plan_for_user(stranger, dir.path(), Path::new("/user.yaml")).unwrap().folder.0, foreign);
     }
 
     #[test]

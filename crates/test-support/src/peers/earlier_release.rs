@@ -29,6 +29,7 @@ pub(super) fn build(commit: &str, dir: &Path) -> Result<()> {
     let target = source.join("target");
     unpack_source(commit, &source)?;
     copy_foreign_crates(&profile_dir()?, &target.join("debug"))?;
+    adopt_present_profiles(&source.join("Cargo.toml"))?;
 
     // With an example among the targets, foreign crates get the same features as in a build of the tests.
     let examples = source.join("crates/text/examples");
@@ -65,6 +66,14 @@ fn unpack_source(commit: &str, source: &Path) -> Result<()> {
          programs in EYRIE_EARLIER and EYRIE_0_1",
     )?;
     run(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(source))
+}
+
+/// Cargo reuses a compiled crate only with the same settings. The profiles are at the end of each manifest.
+fn adopt_present_profiles(manifest: &Path) -> Result<()> {
+    let earlier = fs::read_to_string(manifest)?;
+    let present = fs::read_to_string(tests_dir().join("../Cargo.toml"))?;
+    let find_profiles = |text: &str| text.find("\n[profile.").context("a manifest without profiles");
+    Ok(fs::write(manifest, [&earlier[..find_profiles(&earlier)?], &present[find_profiles(&present)?..]].concat())?)
 }
 
 /// Copies with the times of the files, by which Cargo tells that they are up to date.

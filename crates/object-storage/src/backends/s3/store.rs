@@ -56,7 +56,7 @@ impl S3 {
     }
 
     /// Sets smaller limits, to test multipart copies with small objects.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "test-util"))]
     pub(crate) fn with_copies_in_parts(self, copy_whole_max: u64, copy_part: u64) -> Self {
         Self { copy_whole_max, copy_part, ..self }
     }

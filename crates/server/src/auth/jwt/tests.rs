@@ -1,38 +1,13 @@
 //! Keys of every kind, as `openssl` writes them, and tokens that must be rejected.
 
-use std::process::Command;
-
 use crate::auth::jwt::*;
 
-fn openssl(dir: &Path, arguments: &str) {
-    let mut command = Command::new("openssl");
-    let output = command.args(arguments.split(' ')).current_dir(dir).output().expect("openssl is needed for this test");
-    assert!(output.status.success(), "openssl {arguments}: {}", String::from_utf8_lossy(&output.stderr));
+fn key_file(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("src/auth/jwt/test_keys").join(name)
 }
 
-fn keys() -> tempfile::TempDir {
-    let dir = tempfile::tempdir().expect("a folder");
-    for line in [
-        "genpkey -algorithm RSA -pkeyopt rsa_keygen_bits:2048 -out rsa.pem",
-        "rsa -in rsa.pem -traditional -out rsa1.pem",
-        "rsa -in rsa.pem -pubout -out rsa.pub",
-        "genpkey -algorithm RSA -pkeyopt rsa_keygen_bits:2048 -out other.pem",
-        "genpkey -algorithm RSA -pkeyopt rsa_keygen_bits:1024 -out short.pem",
-        "ecparam -name prime256v1 -genkey -noout -out ec.sec1",
-        "pkey -in ec.sec1 -out ec.pem",
-        "pkey -in ec.sec1 -pubout -out ec.pub",
-        "ecparam -name secp384r1 -genkey -noout -out ec384.sec1",
-        "genpkey -algorithm ed25519 -out ed.pem",
-        "pkey -in ed.pem -pubout -out ed.pub",
-    ] {
-        openssl(dir.path(), line);
-    }
-    std::fs::write(dir.path().join("secret"), "a shared secret").expect("write");
-    dir
-}
-
-fn settings(dir: &Path, method: &str, private: &str, public: &str) -> JwtSettings {
-    let file = |name: &str| (!name.is_empty()).then(|| -> PathBuf { dir.join(name) });
+fn settings(method: &str, private: &str, public: &str) -> JwtSettings {
+    let file = |name: &str| (!name.is_empty()).then(|| key_file(name));
     JwtSettings {
         method: method.into(),
         private_key: file(private),
@@ -42,8 +17,7 @@ fn settings(dir: &Path, method: &str, private: &str, public: &str) -> JwtSetting
 }
 
 #[test]
-fn peer_every_kind_of_key_signs_and_verifies() {
-    let dir = keys();
+fn every_kind_of_key_signs_and_verifies() {
     for (method, private, public) in [
         ("RS256", "rsa.pem", ""),
         ("RS384", "rsa1.pem", ""),
@@ -62,7 +36,7 @@ fn peer_every_kind_of_key_signs_and_verifies() {
         ("HS384", "secret", "rsa.pub"),
         ("HS512", "secret", "secret"),
     ] {
-        let jwt = Jwt::open(&settings(dir.path(), method, private, public));
+        let jwt = Jwt::open(&settings(method, private, public));
         let jwt = jwt.unwrap_or_else(|why| panic!("{method} {private} {public}: {why}"));
         assert_eq!(matches!(jwt.sign, Some(Signer::Ring(..))), private.starts_with("rsa"), "{method} {private}");
         let token = jwt.sign("bo", AuthRevision(7), String::new()).expect("a token");
@@ -73,28 +47,27 @@ fn peer_every_kind_of_key_signs_and_verifies() {
         broken[middle] ^= 1;
         assert_eq!(jwt.verify(&String::from_utf8_lossy(&broken)), None, "{method}: a changed token");
     }
-    let only_verifies = Jwt::open(&settings(dir.path(), "RS256", "", "rsa.pub")).expect("a public key is enough");
+    let only_verifies = Jwt::open(&settings("RS256", "", "rsa.pub")).expect("a public key is enough");
     assert!(
         only_verifies.sign("bo", AuthRevision(7), String::new()).is_err_and(|why| matches!(why, SignError::VerifyOnly))
     );
-    let signs = Jwt::open(&settings(dir.path(), "RS256", "rsa.pem", "")).expect("keys");
+    let signs = Jwt::open(&settings("RS256", "rsa.pem", "")).expect("keys");
     assert!(only_verifies.verify(&signs.sign("bo", AuthRevision(7), String::new()).expect("a token")).is_some());
 }
 
 #[test]
-fn peer_what_was_not_signed_for_this_store_is_no_token() {
-    let dir = keys();
-    let jwt = Jwt::open(&settings(dir.path(), "RS256", "rsa.pem", "")).expect("keys");
-    let other = Jwt::open(&settings(dir.path(), "RS256", "other.pem", "")).expect("keys");
+fn what_was_not_signed_for_this_store_is_no_token() {
+    let jwt = Jwt::open(&settings("RS256", "rsa.pem", "")).expect("keys");
+    let other = Jwt::open(&settings("RS256", "other.pem", "")).expect("keys");
     assert_eq!(jwt.verify(&other.sign("root", AuthRevision(7), String::new()).expect("a token")), None, "another key");
-    let longer = Jwt::open(&settings(dir.path(), "RS512", "rsa.pem", "")).expect("keys");
+    let longer = Jwt::open(&settings("RS512", "rsa.pem", "")).expect("keys");
     assert_eq!(
         jwt.verify(&longer.sign("root", AuthRevision(7), String::new()).expect("a token")),
         None,
         "another method with the same key"
     );
     // A public key must not work as a shared secret (algorithm confusion).
-    let confused = Jwt::open(&settings(dir.path(), "HS256", "rsa.pub", "")).expect("any bytes are a secret");
+    let confused = Jwt::open(&settings("HS256", "rsa.pub", "")).expect("any bytes are a secret");
     assert_eq!(
         jwt.verify(&confused.sign("root", AuthRevision(7), String::new()).expect("a token")),
         None,
@@ -109,10 +82,9 @@ fn peer_what_was_not_signed_for_this_store_is_no_token() {
 }
 
 #[test]
-fn peer_tokens_of_other_issuers_are_valid_between_their_times() {
-    let dir = keys();
-    let jwt = Jwt::open(&settings(dir.path(), "RS256", "", "rsa.pub")).expect("keys");
-    let key = EncodingKey::from_rsa_pem(&std::fs::read(dir.path().join("rsa.pem")).expect("the key")).expect("the key");
+fn tokens_of_other_issuers_are_valid_between_their_times() {
+    let jwt = Jwt::open(&settings("RS256", "", "rsa.pub")).expect("keys");
+    let key = EncodingKey::from_rsa_pem(&std::fs::read(key_file("rsa.pem")).expect("the key")).expect("the key");
 
     for (claims, is_valid) in [
         (r#""revision":7,"exp":9999999999,"nbf":1000000000,"aud":"any""#, true),
@@ -128,10 +100,9 @@ fn peer_tokens_of_other_issuers_are_valid_between_their_times() {
 }
 
 #[test]
-fn peer_wrong_settings_say_what_to_give() {
-    let dir = keys();
+fn wrong_settings_say_what_to_give() {
     let wrong = |method: &str, private: &str, public: &str| {
-        Jwt::open(&settings(dir.path(), method, private, public)).expect_err("wrong settings").to_string()
+        Jwt::open(&settings(method, private, public)).expect_err("wrong settings").to_string()
     };
     assert!(wrong("ES512", "ec.pem", "").contains("choose one of RS256"));
     assert!(wrong("RS256", "", "").contains("set priv-key=FILE"));

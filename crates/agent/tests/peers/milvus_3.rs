@@ -317,7 +317,7 @@ async fn an_older_milvus_gets_only_what_it_can_read() {
 /// Writes a snapshot with a segment in an older manifest version, and a dropped segment without a manifest.
 async fn write_snapshot(etcd: &mut Etcd, milvus: &Bucket) {
     write(milvus, &read_folder("mixed")).await;
-    etcd.put_recorded(include_str!("../../milvus/tests/version_3/mixed.txt")).await;
+    etcd.put_recorded(include_str!("../../../milvus/tests/version_3/mixed.txt")).await;
 }
 
 #[tokio::test]
@@ -361,7 +361,7 @@ async fn a_recorded_snapshot_of_local_storage_moves_to_a_folder_or_a_bucket() {
     const KEY: &str = "by-dev/meta/datacoord-meta/snapshot/471553902142030908/471553902142281991";
     const LOCAL_JSON: &str = "snapshots/471553902142030908/metadata/471553902142281991.json";
     let mut etcd = Etcd::start().await;
-    etcd.put_recorded(include_str!("../../milvus/tests/version_3/local.txt")).await;
+    etcd.put_recorded(include_str!("../../../milvus/tests/version_3/local.txt")).await;
     let (milvus, archive, recorded) = (Bucket::memory(), Bucket::memory(), read_folder("local"));
     write(&milvus, &recorded).await;
     take(&backup(&etcd, Some(&milvus), &archive).await).await.unwrap();

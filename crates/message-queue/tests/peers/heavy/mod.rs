@@ -1,4 +1,4 @@
 //! The tests with real brokers, which need Java.
 
-mod peer_kafka;
-mod peer_pulsar;
+mod kafka;
+mod pulsar;

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use eyrie_test_support::ports;
 
-use crate::bucket::{Bucket, SecretSource};
-use crate::mirror::{Options, mirror};
-use crate::progress::Reporter;
+use eyrie_object_storage::bucket::{Bucket, SecretSource};
+use eyrie_object_storage::mirror::{Options, mirror};
+use eyrie_object_storage::progress::Reporter;
 
 /// Time for a server to start listening, long enough for a busy machine.
 const START_LIMIT: Duration = Duration::from_secs(120);

@@ -8,8 +8,9 @@ use std::path::{Path, PathBuf};
 use eyrie_message_queue::{ErrorKind, Message};
 use eyrie_milvus::QueueKind;
 
-use crate::common::{Peer, ROCKSMQ_ID, assert_same, channel, messages, number_id, read_all, write};
-use crate::rocksmq::queue;
+use crate::common::rocksmq as queue;
+use crate::common::{ROCKSMQ_ID, assert_same, channel, messages, number_id, read_all, write};
+use crate::scripts::Peer;
 
 const START: &[u8] = &[0; 8];
 const PAYLOAD_WORDS: usize = 100;

@@ -142,7 +142,7 @@ impl Both {
 }
 
 #[test]
-fn peer_the_digest_equals_upstreams() {
+fn the_digest_equals_upstreams() {
     let mut both = Both { upstream: Upstream::start(), state: State::open(MemTables::default()).unwrap() };
     let mut seed = 7u32;
     let mut roll = |sides: u32| {

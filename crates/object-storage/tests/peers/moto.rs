@@ -1,12 +1,12 @@
 //! Tests with the S3 server moto, which enforces conditional writes but checks no signatures.
 
+use eyrie_object_storage::testing::{conformance, open_s3_with_small_parts};
 use eyrie_test_support::assert_says;
 use sha2::Digest;
 
-use super::server_tests::Server;
-use crate::ErrorKind;
-use crate::backends::s3::S3;
-use crate::bucket::{Bucket, BucketConfig, BucketUrl, CopyCheck, RetryConfig};
+use crate::server::Server;
+use eyrie_object_storage::ErrorKind;
+use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl, CopyCheck, RetryConfig};
 
 /// Starts moto. Its threads check the condition of a write before they write, so without a lock two racing writes can both win.
 const START_WITH_ATOMIC_WRITES: &str = "
@@ -56,13 +56,13 @@ impl Moto {
 #[tokio::test]
 async fn s3_is_a_bucket() {
     let moto = Moto::start().await;
-    super::conformance::run(&moto.bucket("s3://one/some/prefix")).await;
-    super::conformance::names_are_kept_byte_for_byte(&moto.bucket("s3://one/names")).await;
+    conformance::run(&moto.bucket("s3://one/some/prefix")).await;
+    conformance::names_are_kept_byte_for_byte(&moto.bucket("s3://one/names")).await;
     copies_between_buckets_are_the_stores_work(&moto).await;
     a_copy_in_parts_is_whole(&moto).await;
     a_wrong_bucket_says_so(&moto).await;
     a_batch_deletes_exactly_its_names(&moto).await;
-    super::server_tests::a_folder_goes_there_and_back(moto.0.dir.path(), &moto.bucket("s3://two/mirror")).await;
+    crate::server::a_folder_goes_there_and_back(moto.0.dir.path(), &moto.bucket("s3://two/mirror")).await;
 }
 
 async fn copies_between_buckets_are_the_stores_work(moto: &Moto) {
@@ -97,8 +97,7 @@ async fn a_copy_in_parts_is_whole(moto: &Moto) {
     let (one, two) = (moto.bucket("s3://one"), moto.bucket("s3://two"));
     let body: Vec<u8> = (0..12 << 20).map(|n: u32| (n / 3 % 251) as u8).collect();
     one.put("large", body.clone()).await.unwrap();
-    let in_parts = S3::new(&moto.config("s3://two"), "two").unwrap().with_copies_in_parts(1 << 20, 5 << 20);
-    let copying = two.with_body(std::sync::Arc::new(in_parts));
+    let copying = open_s3_with_small_parts(&moto.config("s3://two"), "two");
     let copied = copying.copy_from(&one, "large", "large-copy", CopyCheck::Length).await.unwrap();
     assert!(copied.server_side && two.read("large-copy").await.unwrap() == body);
 }

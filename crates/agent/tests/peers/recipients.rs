@@ -11,7 +11,7 @@ use eyrie_repository::limits::STILL_HERE_EVERY;
 use eyrie_unguarded::Unguarded;
 use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 
-use super::sample::{contents, hasty, now};
+use crate::common::sample::{contents, hasty, now};
 use crate::common::{self, Etcd, take};
 
 const RECIPIENTS: [&str; 2] = ["age1first", "age1second"];

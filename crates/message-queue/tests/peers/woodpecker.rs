@@ -6,7 +6,8 @@ use std::path::Path;
 use eyrie_message_queue::{Message, Queue};
 use eyrie_object_storage::bucket::Bucket;
 
-use crate::common::{assert_same, channel, python, read_all, woodpecker_id, write};
+use crate::common::{assert_same, channel, read_all, woodpecker_id, write};
+use crate::scripts::python;
 
 /// With two messages in a block, the log has this many. It begins in segment 2, and segment 4 is empty.
 const BLOCKS: usize = 9;
@@ -36,7 +37,7 @@ fn run_script(bucket: &Path, command: &str, input: &[String]) -> String {
 }
 
 fn queue(bucket: &Path) -> Queue {
-    crate::woodpecker::queue(&Bucket::at(bucket.to_str().unwrap()).unwrap())
+    crate::common::woodpecker(&Bucket::at(bucket.to_str().unwrap()).unwrap())
 }
 
 #[tokio::test]

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, SystemTime};
 
+use eyrie_object_storage::testing::conformance;
 use eyrie_test_support::object_servers::{BUCKET, ObjectServer, Product};
 use futures::{StreamExt, TryStreamExt};
 
-use super::conformance;
-use super::server_tests::a_folder_goes_there_and_back;
-use crate::ErrorKind;
-use crate::bucket::{Bucket, BucketConfig, BucketUrl, CopyCheck, Secret, SecretSource};
+use crate::server::a_folder_goes_there_and_back;
+use eyrie_object_storage::ErrorKind;
+use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl, CopyCheck, Secret, SecretSource};
 
 /// More names than one page of a listing has.
 const MANY: usize = 1100;

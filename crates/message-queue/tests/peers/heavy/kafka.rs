@@ -12,8 +12,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::broker::TestBroker;
-use crate::common::{Peer, channel, expect, messages, random_messages, read_all, write};
+use crate::common::{channel, expect, messages, random_messages, read_all, write};
 use crate::conformance;
+use crate::scripts::Peer;
 
 const KIND: QueueKind = QueueKind::Kafka;
 

@@ -1,0 +1,9 @@
+//! The black-box tests of `cargo test`. They run the real program on loopback, with recordings in place of a Milvus.
+
+mod durability;
+mod encryption;
+mod installation;
+mod restore;
+mod retention;
+mod store;
+mod undo;

@@ -1,0 +1,110 @@
+//! A backup of what real releases of Milvus have written, the loss of everything else, and a restore.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use eyrie_tests::files::files;
+use serde_json::{Value, json};
+
+use crate::installation::{Installation, MISTAKE};
+
+#[test]
+fn milvus_2_5_on_rocksmq_is_restored_after_a_complete_loss() -> Result<()> {
+    lose_and_restore("2.5.8-rocksmq")
+}
+
+#[test]
+fn milvus_2_6_on_woodpecker_is_restored_after_a_complete_loss() -> Result<()> {
+    lose_and_restore("2.6.3-local")
+}
+
+#[test]
+fn milvus_3_0_on_rocksmq_is_restored_after_a_complete_loss() -> Result<()> {
+    lose_and_restore("3.0.0-rocksmq")
+}
+
+/// `tests/recorded/README.md` lists the writes.
+#[test]
+fn a_restore_replays_the_unflushed_writes_up_to_its_time() -> Result<()> {
+    for (time, inserts, deletes) in [(0, 30, 15), (1, 55, 70), (2, 58, 75)] {
+        let mut milvus = Installation::unpack(MISTAKE)?;
+        let at = std::fs::read_to_string(milvus.path("times"))?.lines().nth(time).context("a time")?.to_owned();
+        milvus.lose_all()?;
+
+        let expected = json!({"collection": "default.birds", "inserts": inserts, "deletes": deletes});
+        assert_eq!(milvus.restore(&format!("--at {at}"))?["rows"]["collections"][0], expected, "at {at}");
+        assert_eq!(count_queued_writes(&mut milvus)?[0], expected, "at {at}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_damaged_object_is_found_and_never_restored() -> Result<()> {
+    let mut milvus = Installation::unpack("2.5.8-rocksmq")?;
+    milvus.replay_with_backups()?;
+    milvus.backup("verify --read-data")?;
+
+    let (pack, mut content) = files(&milvus.path("archive/packs"))?.pop_first().context("a pack")?;
+    let middle = content.len() / 2;
+    content[middle] ^= 1;
+    std::fs::write(milvus.path("archive/packs").join(&pack), content)?;
+    milvus.lose_all()?;
+
+    for line in ["restore --data-dir eyrie-store/data", "verify --read-data"] {
+        let (code, output) = milvus.try_backup(line)?;
+        ensure!(code != 0 && output.contains("_log/"), "`{line}` has ended with {code}:\n{output}");
+    }
+    let lost = files(&milvus.path("lost/milvus"))?;
+    for (name, content) in files(&milvus.path("milvus"))? {
+        ensure!(lost.get(&name) == Some(&content), "{name} was restored with other content");
+    }
+    ensure!(files(&milvus.path("eyrie-store"))?.is_empty(), "Milvus could start without all its objects");
+    Ok(())
+}
+
+fn lose_and_restore(recording: &str) -> Result<()> {
+    let mut milvus = Installation::unpack(recording)?;
+    milvus.replay_with_backups()?;
+    milvus.backup("check --max-row-age 1m")?;
+    let collections = read_collections(&milvus)?;
+    milvus.lose_all()?;
+
+    let report = milvus.restore("")?;
+    assert_eq!(read_collections(&milvus)?, collections);
+    let lost = read_row_files(&milvus.path("lost/milvus"))?;
+    ensure!(!lost.is_empty() && read_row_files(&milvus.path("milvus"))? == lost, "the files with the rows differ");
+
+    // Ten inserts, five upserts and three deletes were not flushed.
+    let writes = |name| json!({"collection": name, "inserts": 15, "deletes": 8});
+    let expected = json!([writes("default.birds"), writes("default.texts")]);
+    assert_eq!(report["rows"]["collections"], expected);
+    assert_eq!(count_queued_writes(&mut milvus)?, expected);
+    Ok(())
+}
+
+/// The writes that Milvus would read from its queue at its start, as a new archive finds them there.
+fn count_queued_writes(milvus: &mut Installation) -> Result<Value> {
+    milvus.config["archive"] = json!(milvus.path("second-archive"));
+    milvus.backup("take")?;
+    let mut plan = milvus.event("restore --data-dir unused --into-existing --move-queue-aside --dry-run", "plan")?;
+    Ok(plan["rows"]["collections"].take())
+}
+
+/// The keys and values that describe the fields and partitions of all collections.
+fn read_collections(milvus: &Installation) -> Result<Vec<Value>> {
+    let mut pairs = Vec::new();
+    for class in ["fields", "partitions"] {
+        let output =
+            milvus.store.ctl(&["get", "--prefix", &format!("by-dev/meta/root-coord/{class}/"), "-w", "json"])?;
+        let response: Value = serde_json::from_slice(&output.stdout)?;
+        pairs.extend(response["kvs"].as_array().context(class)?.iter().map(|pair| json!([pair["key"], pair["value"]])));
+    }
+    Ok(pairs)
+}
+
+/// The files with rows, by their path from `insert_log` on. Milvus 3.0.0 expects them in a subfolder of its local storage.
+fn read_row_files(folder: &Path) -> Result<BTreeMap<String, Vec<u8>>> {
+    let all = files(folder)?.into_iter();
+    Ok(all.filter_map(|(path, content)| Some((path.split_once("insert_log/")?.1.to_owned(), content))).collect())
+}
