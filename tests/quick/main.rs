@@ -1,5 +1,6 @@
 //! The black-box tests of `cargo test`. They run the real program on loopback, with recordings in place of a Milvus.
 
+mod demo;
 mod durability;
 mod encryption;
 mod installation;
