@@ -34,8 +34,11 @@ jobs:
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup toolchain install stable --component clippy,rustfmt
+          apt-get update -q
+          apt-get install -y -q python3-venv
       # One tier after the other, so that a test which needs more than its tier has fails.
-      - run: ./scripts/test --quick
-      - run: ./scripts/test
+      - run: ./scripts/demo --require-milvus
+      - run: cargo test
+      - run: ./scripts/test --peers
       - run: ./scripts/test --heavy
       - run: cargo xtask verify --no-tests --advisories

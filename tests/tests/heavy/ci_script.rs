@@ -39,6 +39,17 @@ fn a_new_file_is_tested_although_git_hides_it() -> Result<()> {
 }
 
 #[test]
+fn each_of_the_three_commands_can_fail_the_run() -> Result<()> {
+    let clone = create_repository()?;
+    for failing in ["demo", "cargo", "test"] {
+        let cache = tempfile::tempdir()?;
+        let output = prepare_script(clone.path(), cache.path()).env("FAILING", failing).output()?;
+        assert_eq!(output.status.code(), Some(1), "{failing}: {output:?}");
+    }
+    Ok(())
+}
+
+#[test]
 fn checks_that_get_no_time_beside_the_tests_run_afterwards() -> Result<()> {
     for code_of_checks in [0, 1] {
         let checks = format!("echo 'a finding'; exit {code_of_checks}");
@@ -119,13 +130,15 @@ fn run_with_stand_ins(tests: &str, checks_beside: &str, checks_after: &str) -> R
     Ok(script.env("PATH", path).env("TMPDIR", root).output()?)
 }
 
-/// A repository whose `scripts/test` only shows which files it is given.
+/// A repository whose `scripts/test` only shows which files it is given. `FAILING` names a command that fails.
 fn create_repository() -> Result<tempfile::TempDir> {
     let clone = tempfile::tempdir()?;
     let root = clone.path();
     fs::create_dir(root.join(".ci"))?;
     fs::copy(source_dir().join("../.ci/run"), root.join(".ci/run"))?;
-    write_script(&root.join("scripts/test"), "#!/bin/sh\nls\n")?;
+    write_script(&root.join("scripts/test"), "#!/bin/sh\nls\n[ \"$FAILING\" != test ]\n")?;
+    write_script(&root.join("scripts/demo"), "#!/bin/sh\n[ \"$FAILING\" != demo ]\n")?;
+    write_script(&root.join("bin/cargo"), "#!/bin/sh\n[ \"$FAILING\" != cargo ]\n")?;
     fs::write(root.join(".gitignore"), "/data\n")?;
 
     git(root, &["init", "--initial-branch=main"])?;
@@ -142,7 +155,8 @@ fn write_script(path: &Path, text: &str) -> Result<()> {
 
 fn prepare_script(clone: &Path, cache: &Path) -> Command {
     let mut script = isolate("bash", clone);
-    script.arg(".ci/run").env("XDG_CACHE_HOME", cache);
+    let path = format!("{}:{}", clone.join("bin").display(), std::env::var("PATH").unwrap_or_default());
+    script.arg(".ci/run").env("XDG_CACHE_HOME", cache).env("PATH", path);
     script
 }
 
