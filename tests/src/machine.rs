@@ -37,7 +37,7 @@ impl Machine {
     /// What stands before the command of a process on this machine.
     pub fn wrapper(&self) -> Result<Vec<OsString>> {
         let shim = profile_dir()?.join("examples/libmachine.so");
-        ensure!(shim.is_file(), "{} is missing: cargo builds it with the tests", shim.display());
+        ensure!(shim.is_file(), "{} is missing: `cargo build --examples` builds it", shim.display());
         let mut preload = OsString::from("LD_PRELOAD=");
         preload.push(shim);
         let mut settings = OsString::from("EYRIE_MACHINE=");

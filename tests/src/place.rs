@@ -57,7 +57,19 @@ impl Place {
     }
 
     /// A command that runs in this place. Its pid is the pid of the program itself.
+    ///
+    /// It does not get the user's settings for etcd and Eyrie, which could name a real data directory or archive.
     pub fn command(&self, program: impl AsRef<OsStr>) -> Command {
+        let mut command = self.enter_with(program);
+        for (name, _) in std::env::vars_os() {
+            if name == "EYRIE_CONFIG" || name.to_string_lossy().starts_with("ETCD") {
+                command.env_remove(name);
+            }
+        }
+        command
+    }
+
+    fn enter_with(&self, program: impl AsRef<OsStr>) -> Command {
         match self {
             Place::Host => Command::new(program),
             Place::Namespace(ns) => {

@@ -115,7 +115,7 @@ impl Setup {
 
     /// The same with further flags.
     pub fn restore_with(&self, snapshot: &Path, flags: &[&str]) -> Result<()> {
-        let mut restore = Command::new(&self.program.utl[0]);
+        let mut restore = Place::Host.command(&self.program.utl[0]);
         restore.args(&self.program.utl[1..]).args(["snapshot", "restore"]).arg(snapshot).args(flags);
         restore.args(["--name", &self.name, "--initial-cluster", &self.initial_cluster]);
         restore.args(["--initial-advertise-peer-urls", &self.peer_url]).arg("--data-dir").arg(&self.data);

@@ -1,7 +1,6 @@
 //! The integration tests of this package, as one program: each further one would be compiled and linked by itself.
 
 mod bbolt;
-mod crash;
 mod datadir;
 mod releases;
 mod tables;

@@ -41,7 +41,7 @@ impl Tier {
 /// Cargo names a program of tests `deps/TARGET-HASH`.
 fn belongs_to_cargo_test(program: &Path) -> bool {
     let name = program.file_name().unwrap_or_default().to_string_lossy();
-    name.starts_with("quick-") || name.starts_with("eyrie")
+    name.starts_with("quick") || name.starts_with("eyrie")
 }
 
 #[cfg(test)]

@@ -71,6 +71,7 @@ impl Milvus {
             if terminal.path("configs/milvus.yaml").exists() { "configs/user.yaml" } else { "configs/milvus.yaml" };
 
         let port = terminal.choose_port()?;
+        let management_port = terminal.choose_port()?;
         let data = terminal.path(DATA);
         let mut settings = json!({
             "etcd": {"endpoints": format!("127.0.0.1:{store_port}"), "use": {"embed": false}},
@@ -79,6 +80,7 @@ impl Milvus {
             // The report of a restore asks for the second setting.
             "mq": {"type": "rocksmq", "enablePursuitMode": false},
             "rocksmq": {"path": data.join("queue")},
+            "metrics": {"port": management_port},
             "proxy": {"ip": "127.0.0.1", "port": port, "internalPort": terminal.choose_port()?},
         });
         for role in ROLES {
@@ -87,7 +89,7 @@ impl Milvus {
         std::fs::write(terminal.path(file), yaml_serde::to_string(&settings)?)?;
 
         let http = ureq::Agent::config_builder().proxy(None).timeout_global(Some(REQUEST_TIMEOUT)).build().into();
-        Ok(Api { port, management_port: terminal.choose_port()?, store_port, http })
+        Ok(Api { port, management_port, store_port, http })
     }
 
     /// Starts Milvus, and waits until it serves.

@@ -2,24 +2,20 @@
 
 use anyhow::{Result, ensure};
 
-use crate::story::{AGENT_LOG, STORE, configure_store, start_store, wait_for_backup};
+use crate::story::{STORE, configure_store, start_agent, start_store, wait_for_backup};
 use crate::terminal::Terminal;
 
 const PAIRS: [(&str, &str); 3] = [("birds/1", "eagle"), ("birds/2", "falcon"), ("birds/3", "osprey")];
-const AGENT: &str = "eyrie agent --config eyrie.yaml --standby";
 
 pub(crate) fn show(terminal: &mut Terminal) -> Result<()> {
     let port = configure_store(terminal)?;
-    let settings = format!(
-        "source: {{endpoints: [127.0.0.1:{port}]}}\narchive: ./archive\nstate: ./state\nagent: {{listen: 127.0.0.1:{}}}\n",
-        terminal.choose_port()?
-    );
+    let settings = format!("source: {{endpoints: ['127.0.0.1:{port}']}}\narchive: ./archive\nstate: ./state\n");
     std::fs::write(terminal.path("eyrie.yaml"), settings)?;
     let ctl = format!("eyrie ctl --endpoints 127.0.0.1:{port}");
 
     terminal.heading("1. Start the store and its backup, and write keys")?;
     start_store(terminal, port)?;
-    terminal.start(AGENT, AGENT_LOG, &[])?;
+    start_agent(terminal, "eyrie.yaml")?;
     for (key, value) in PAIRS {
         terminal.show(&format!("{ctl} put {key} {value}"), &[])?;
     }
@@ -30,7 +26,7 @@ pub(crate) fn show(terminal: &mut Terminal) -> Result<()> {
     terminal.destroy(&[STORE])?;
     terminal.show(&format!("eyrie backup restore --config eyrie.yaml --data-dir {STORE}"), &["Restored"])?;
     start_store(terminal, port)?;
-    terminal.start(AGENT, AGENT_LOG, &[])?;
+    start_agent(terminal, "eyrie.yaml")?;
 
     let restored = terminal.show(&format!("{ctl} get --prefix birds/"), &[])?;
     let expected = PAIRS.map(|(key, value)| format!("{key}\n{value}\n")).concat();

@@ -59,7 +59,7 @@ pub(crate) fn show(terminal: &mut Terminal, milvus: &Milvus) -> Result<()> {
 
     terminal.heading("4. Start the store, the backup and Milvus again, as the report says")?;
     start_store(terminal, store_port)?;
-    terminal.start("eyrie agent --config eyrie-backup/eyrie.yaml --standby", AGENT_LOG, &[])?;
+    start_agent(terminal, "eyrie-backup/eyrie.yaml")?;
     milvus.start(terminal, &api)?;
     api.confirm(terminal, 0..all_rows)?;
     terminal.wait_for("the backup of the restored Milvus", |terminal| {
@@ -106,6 +106,16 @@ pub(crate) fn start_store(terminal: &mut Terminal, port: u16) -> Result<()> {
         ensure!(status.success(), "{output}");
         Ok(())
     })
+}
+
+/// Starts the agent and its console on free ports. A real agent may need the default ones while the demo runs.
+pub(crate) fn start_agent(terminal: &mut Terminal, config: &str) -> Result<()> {
+    let mut settings: Value = yaml_serde::from_str(&std::fs::read_to_string(terminal.path(config))?)?;
+    for section in ["agent", "console"] {
+        settings[section]["listen"] = format!("127.0.0.1:{}", terminal.choose_port()?).into();
+    }
+    std::fs::write(terminal.path(config), yaml_serde::to_string(&settings)?)?;
+    terminal.start(&format!("eyrie agent --config {config} --standby"), AGENT_LOG, &[]).map(drop)
 }
 
 /// Waits until this field of the command `check` has reached the present time. Returns the seconds that this has taken.

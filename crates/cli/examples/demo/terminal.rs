@@ -57,7 +57,9 @@ impl Terminal {
         let folder = tempfile::Builder::new().prefix("eyrie-demo-").tempdir().context("create the demo's folder")?;
         let folder = folder.keep().canonicalize()?;
         let cleaner = Cleaner::start(&folder)?;
-        let terminal = Self { folder, programs, servers: Vec::new(), next_port: PORTS.start, is_interrupted, cleaner };
+        // The demos of two checkouts begin at different ports.
+        let next_port = PORTS.start + (std::process::id() % 400) as u16 * 20;
+        let terminal = Self { folder, programs, servers: Vec::new(), next_port, is_interrupted, cleaner };
         terminal.prompt(&format!("cd {}", terminal.folder.display()))?;
         Ok(terminal)
     }
@@ -146,7 +148,9 @@ impl Terminal {
         let console = self.wait_for("the console", |terminal| find_console(&terminal.path(crate::story::AGENT_LOG)))?;
         let (folder, programs) = (self.folder.display(), self.programs.display());
         print(&format!("\nEverything is still running. {console}"))?;
-        print(&format!("To type commands in another terminal: cd {folder}; PATH={programs}:$PATH"))?;
+        print(&format!(
+            "To type commands in another terminal: cd {folder}; unset EYRIE_CONFIG; PATH={programs}:$PATH"
+        ))?;
         print(&format!("{TRANSCRIPT} there has the complete output. Ctrl-C stops the demo, and deletes its folder."))?;
 
         loop {
@@ -241,7 +245,7 @@ fn select_lines<'a>(output: &'a str, beginnings: &[&str]) -> Vec<&'a str> {
 fn find_console(log: &Path) -> Result<String> {
     let log = std::fs::read_to_string(log)?;
     let line = log.lines().rfind(|line| line.contains("console")).context("the agent has not started its console")?;
-    Ok(line.to_owned())
+    Ok(line.rsplit('\t').next().unwrap_or(line).to_owned())
 }
 
 fn print_styled(style: &str, text: &str) -> Result<()> {

@@ -3,7 +3,7 @@
 #[allow(dead_code, reason = "the quick tests use the rest")]
 #[path = "../environment/mod.rs"]
 mod environment;
-#[allow(dead_code, unused_imports, reason = "the quick tests use the rest")]
+#[allow(unused_imports, reason = "the quick tests use the rest")]
 #[path = "../fake_milvus/mod.rs"]
 mod fake_milvus;
 #[path = "../../../milvus/tests/common/format_rules.rs"]

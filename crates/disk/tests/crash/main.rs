@@ -105,7 +105,7 @@ fn synced_entries_survive_kill_9() {
             break;
         }
         let mut child = Command::new(env::current_exe().unwrap())
-            .args(["--exact", "crash::synced_entries_survive_kill_9", "--nocapture"])
+            .args(["--exact", "synced_entries_survive_kill_9", "--nocapture"])
             .env(CHILD, dir.path())
             .stdout(Stdio::piped())
             .spawn()
