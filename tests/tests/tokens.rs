@@ -58,11 +58,12 @@ fn a_member_that_catches_up_by_snapshot_rejects_ended_tokens() -> Result<()> {
     let root = enable_auth(store, &[])?;
     assert_eq!(token_error(paused, &root, "root")?, None);
 
-    // More than the leader keeps for a follower, so that the entries after it arrive only as a snapshot.
+    // More than the 256 MiB that the leader keeps for a follower which has responded recently, so that the entries after
+    // these arrive only as a snapshot.
     paused.signal(Signal::STOP)?;
     let large = dir.path().join("large.json");
     std::fs::write(&large, json!({"key": "aw==", "value": "A".repeat(1_400_000)}).to_string())?;
-    for _ in 0..80 {
+    for _ in 0..270 {
         let response = post(store, &root, "kv/put", &format!("@{}", large.display()))?;
         ensure!(response["error"].is_null(), "{response}");
     }
