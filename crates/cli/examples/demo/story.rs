@@ -110,7 +110,8 @@ pub(crate) fn start_store(terminal: &mut Terminal, port: u16) -> Result<()> {
 
 /// Starts the agent and its console on free ports. A real agent may need the default ones while the demo runs.
 pub(crate) fn start_agent(terminal: &mut Terminal, config: &str) -> Result<()> {
-    let mut settings: Value = yaml_serde::from_str(&std::fs::read_to_string(terminal.path(config))?)?;
+    // not JSON, which has no tags such as `!file`
+    let mut settings: yaml_serde::Value = yaml_serde::from_str(&std::fs::read_to_string(terminal.path(config))?)?;
     for section in ["agent", "console"] {
         settings[section]["listen"] = format!("127.0.0.1:{}", terminal.choose_port()?).into();
     }
