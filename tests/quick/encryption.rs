@@ -1,6 +1,8 @@
 //! Only the holder of a private key can read an encrypted archive.
 
-use anyhow::{Result, ensure};
+use std::collections::BTreeSet;
+
+use anyhow::{Context, Result, ensure};
 use eyrie_tests::files::files;
 use serde_json::json;
 
@@ -15,23 +17,32 @@ fn every_file_with_data_is_encrypted() -> Result<()> {
     milvus.config["recipients"] = json!([milvus.generate_key("key")?]);
     milvus.replay_with_backups()?;
 
-    for folder in ["full", "tail", "packs", "rows"] {
-        let stored = files(&milvus.path("archive").join(folder))?;
-        ensure!(!stored.is_empty(), "the archive has no {folder}");
-        for (name, content) in stored {
-            ensure!(
-                content.windows(AGE_HEADER.len()).any(|bytes| bytes == AGE_HEADER),
-                "{folder}/{name} is not encrypted"
-            );
-        }
-    }
+    ensure_encrypted(&milvus)
+}
 
-    // The name of a collection, and a word of its rows.
-    for (name, content) in files(&milvus.path("archive"))? {
-        let text = String::from_utf8_lossy(&content);
-        ensure!(!text.contains("clustered") && !text.contains("heron"), "{name} has data in the clear");
+#[test]
+fn merged_and_repaired_files_are_encrypted_too() -> Result<()> {
+    let mut milvus = Installation::unpack(RECORDING)?;
+    milvus.config["recipients"] = json!([milvus.generate_key("key")?]);
+    milvus.replay_with_backups()?;
+    let count_segments = || files(&milvus.path("archive/tail")).map(|segments| segments.len());
+    let segments_before = count_segments()?;
+
+    // A continuous backup merges its small segments when it stops.
+    let mut tail = milvus.tail()?;
+    for number in 0..3 {
+        milvus.store.caller()?.put(&format!("key/{number}"), b"heron")?;
+        let revision = milvus.store.caller()?.status()?.header.context("a header")?.revision;
+        tail.wait("recoverable", |event| event["revision"].as_i64() >= Some(revision))?;
     }
-    Ok(())
+    tail.stop()?;
+    ensure!(count_segments()? > segments_before, "nothing was merged");
+
+    for name in files(&milvus.path("archive/packs"))?.keys() {
+        std::fs::remove_file(milvus.path("archive/packs").join(name))?;
+    }
+    milvus.backup("verify --repair")?;
+    ensure_encrypted(&milvus)
 }
 
 #[test]
@@ -74,5 +85,22 @@ fn after_a_rotation_the_new_key_reads_everything_and_the_old_key_nothing_new() -
     ensure!(code == 2 && output.contains(&new), "the old key has ended with {code}:\n{output}");
     milvus.restore("--identity new")?;
     assert_eq!(milvus.store.caller()?.get("later")?, Some(b"secret".to_vec()));
+    Ok(())
+}
+
+fn ensure_encrypted(milvus: &Installation) -> Result<()> {
+    let data_folders = ["full/", "tail/", "packs/", "objects/", "rows/"];
+    let mut encrypted_folders = BTreeSet::new();
+    for (name, content) in files(&milvus.path("archive"))? {
+        if let Some(folder) = data_folders.iter().find(|folder| name.starts_with(**folder)) {
+            ensure!(content.windows(AGE_HEADER.len()).any(|bytes| bytes == AGE_HEADER), "{name} is not encrypted");
+            encrypted_folders.insert(folder);
+        }
+
+        // The name of a collection, and a word of its rows.
+        let text = String::from_utf8_lossy(&content);
+        ensure!(!text.contains("clustered") && !text.contains("heron"), "{name} has data in the clear");
+    }
+    ensure!(encrypted_folders.len() >= 4, "the archive has only {encrypted_folders:?}");
     Ok(())
 }

@@ -265,6 +265,19 @@ mod tests {
         assert!(Chunks::begin(&Recipients::none()).is_err());
     }
 
+    /// A repeated nonce would give away the key stream, and our own reader would not notice.
+    #[test]
+    fn the_age_crate_opens_a_file_with_more_chunks_than_one_byte_counts() {
+        let identity = age::x25519::Identity::generate();
+        let to = Recipients::parse([identity.to_public().to_string().as_str()]).unwrap();
+        let plain = vec![7; 257 * FULL + 1];
+        let mut chunks = Chunks::begin(&to).unwrap();
+        chunks.push(&plain);
+        let mut file = chunks.take(Vec::new());
+        file.extend(chunks.finish());
+        assert!(age::decrypt(&identity, &file).unwrap() == plain);
+    }
+
     /// Chunks with valid tags in any arrangement, as only the holder of a file key could write them.
     #[test]
     fn accepts_the_same_sequences_of_chunks_as_the_age_crate() {

@@ -5,7 +5,7 @@ use std::num::NonZeroU64;
 
 use eyrie_milvus::ids::{HybridTs, PartitionId};
 use eyrie_milvus::salvage::PrimaryKey;
-use eyrie_milvus::undo::{Change, Step};
+use eyrie_milvus::undo::{Change, Fate, Step};
 use eyrie_milvus::wal::{Body, LogMessage};
 use eyrie_repository::Result;
 
@@ -62,6 +62,12 @@ impl Ledger {
         for step in self.list_steps(index) {
             self.copies.wanted.extend(step.row.map(|row| (row.digest, index, step.partition)));
         }
+    }
+
+    /// The old and the new key of each copy of this undo whose old key the application has deleted after the period.
+    pub(super) fn list_unwanted_copies(&self) -> Vec<(KeyIndex, PrimaryKey)> {
+        let unwanted = self.copies.own.iter().filter(|index| self.fate_of(**index) == Some(Fate::DeletedLater));
+        unwanted.map(|index| (*index, self.copies.new_keys[index].clone())).collect()
     }
 
     /// Takes an insert or a delete that may concern copies.

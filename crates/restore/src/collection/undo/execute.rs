@@ -389,17 +389,15 @@ impl Writer<'_> {
     /// The journal does not get these requests: the digest of one covers only keys of the period, so after a lost
     /// response any delete of other keys would be taken for it.
     async fn remove_unwanted_copies(&mut self) -> Result<()> {
-        let ledger = &self.session.ledger;
-        let is_unwanted = |index: &&KeyIndex| ledger.fate_of(**index) == Some(Fate::DeletedLater);
-        let unwanted: Vec<KeyIndex> = ledger.copies.own.iter().filter(is_unwanted).copied().collect();
-        for indexes in unwanted.chunks(UNDO_BATCH_ROWS) {
+        let unwanted = self.session.ledger.list_unwanted_copies();
+        for copies in unwanted.chunks(UNDO_BATCH_ROWS) {
             let Session { ledger, milvus, collection, .. } = &self.session;
-            let keys: Vec<&PrimaryKey> = indexes.iter().map(|index| &ledger.copies.new_keys[index]).collect();
+            let keys: Vec<&PrimaryKey> = copies.iter().map(|(_, new_key)| new_key).collect();
             let delete = RowWrite::Delete(ledger.layout.select_keys(&keys));
             rows::write(milvus, &collection.name, None, delete).await.map_err(fail)?;
             self.check_receiver().await?;
         }
-        self.repaired.extend(unwanted);
+        self.repaired.extend(unwanted.iter().map(|(index, _)| *index));
         Ok(())
     }
 

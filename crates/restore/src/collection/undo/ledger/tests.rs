@@ -104,6 +104,21 @@ fn a_later_insert_is_the_copy_of_one_row_with_its_values_and_its_partition() {
 }
 
 #[test]
+fn a_copy_is_removed_by_its_new_key_once_the_application_deletes_the_old_key() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut ledger = make_ledger(folder.path());
+    let new_key = PrimaryKey::Number(23);
+    insert(&mut ledger, 10, 1, &[5], 7);
+    ledger.add(&LogMessage::decode(&Properties::new(), &encode_delete(150, PARTITION.0))).unwrap();
+    let step = ledger.list_steps(0)[0];
+    ledger.copies.add_written(0, step, new_key.clone());
+    assert_eq!(ledger.list_unwanted_copies(), []);
+
+    ledger.add(&LogMessage::decode(&Properties::new(), &encode_delete(300, PARTITION.0))).unwrap();
+    assert_eq!(ledger.list_unwanted_copies(), [(0, new_key)]);
+}
+
+#[test]
 fn a_delete_of_the_application_is_not_taken_for_the_undos_own() {
     let folder = tempfile::tempdir().unwrap();
     let mut ledger = make_ledger(folder.path());
