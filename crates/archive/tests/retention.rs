@@ -81,6 +81,34 @@ fn the_default_is_the_table_of_the_runbooks() {
 }
 
 #[test]
+fn every_policy_ends_the_growth_of_the_change_log() {
+    let daily_for = |days| vec![Rule { every: Period::days(1), keep: Period::days(days) }];
+    for (fulls, tail_days) in [(Vec::new(), 4), (daily_for(2), 10), (daily_for(30), 10), (Policy::default().fulls, 180)]
+    {
+        let policy = Policy { fulls, keep_last: 1, tail: Period::days(tail_days), ..Policy::default() };
+        let mut archive = Archive::open();
+        for step in 0..12 * tail_days.cast_signed() {
+            archive.now.0 += 6 * HOUR - 4000;
+            let revision = 10 + step * 10;
+            archive.full(revision);
+            archive.cut(revision + 1, revision + 10);
+            archive.verify_last();
+
+            let plan = plan(&archive.catalog, &policy, archive.now).unwrap();
+            let kept = plan.items.iter().filter(|item| matches!(item.decision, Decision::Kept(_)));
+            let oldest_ms =
+                kept.filter(|item| matches!(item.subject, RetainedItem::Tail { .. })).map(|item| item.age_ms).max();
+            assert!(oldest_ms < Some(policy.tail.millis() * 5 / 3), "{policy}: {oldest_ms:?} ms at step {step}");
+            let bases = plan.items.iter().filter(|item| item.decision == Decision::Kept(KeepReason::LaterTailBase));
+            assert!(bases.count() <= 4, "{policy}");
+            if !plan.is_empty() {
+                archive.write(RecordBody::Expired(plan.record()));
+            }
+        }
+    }
+}
+
+#[test]
 fn a_clock_that_jumps_ages_nothing() {
     let mut archive = Archive::open();
     for day in 0..40 {

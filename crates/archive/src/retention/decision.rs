@@ -54,6 +54,8 @@ pub enum KeepReason {
     },
     /// The kept change log begins with it.
     TailBase,
+    /// The kept change log will begin with it, when earlier revisions have expired.
+    LaterTailBase,
     /// It is within the period in which every revision is kept.
     TailWindow,
     /// It connects a kept full snapshot with the kept change log.
@@ -114,6 +116,7 @@ impl fmt::Display for KeepReason {
             Self::KeepLast => f.write_str("one of the newest snapshots (keep-last)"),
             Self::Rule { every, keep } => write!(f, "one every {every} is kept for {keep}"),
             Self::TailBase => f.write_str("the kept change log begins with this snapshot"),
+            Self::LaterTailBase => f.write_str("the kept change log will later begin with this snapshot"),
             Self::TailWindow => f.write_str("every revision of this period is kept"),
             Self::LeadsToTail => f.write_str("connects a kept snapshot to the kept change log"),
             Self::Young => f.write_str("younger than the minimum age"),

@@ -100,6 +100,7 @@ impl RetentionPlanner<'_> {
         for line in self.catalog.timelines() {
             let mut kept = self.wanted(line);
             let unusable = self.bases(line, &mut kept, fulls);
+            self.keep_later_bases(line, &kept, fulls);
             for point in points.iter().filter(|point| point.line.id == line.id) {
                 for piece in &point.segments {
                     kept.entry(piece.segment.first).or_insert(point.why);
@@ -173,6 +174,30 @@ impl RetentionPlanner<'_> {
             kept.remove(first);
         }
         unusable
+    }
+
+    /// The change log can be cut only at a snapshot. So along the kept change log, no snapshot is deleted whose neighbors are
+    /// more than half of `tail` apart.
+    fn keep_later_bases(
+        &self,
+        line: &Timeline,
+        kept: &BTreeMap<Revision, KeepReason>,
+        fulls: &mut BTreeMap<Seq, KeepReason>,
+    ) {
+        let good: Vec<&Full> = line.fulls.values().filter(|full| self.catalog.is_good(full)).collect();
+        let mut previous_age_ms: Option<u64> = None;
+        for (full, next) in good.iter().zip(good.iter().skip(1)) {
+            let first_piece = line.chain_after(full.taken.revision).next();
+            let is_continued = first_piece.is_some_and(|piece| kept.contains_key(&piece.segment.first));
+            let gap_ms = previous_age_ms.map(|age_ms| age_ms.saturating_sub(self.ages.of(next.seq)));
+
+            if is_continued && gap_ms > Some(self.policy.tail.millis() / 2) {
+                fulls.entry(full.seq).or_insert(KeepReason::LaterTailBase);
+            }
+            if fulls.contains_key(&full.seq) {
+                previous_age_ms = Some(self.ages.of(full.seq));
+            }
+        }
     }
 
     fn decide_piece(
