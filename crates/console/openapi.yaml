@@ -240,12 +240,13 @@ components:
         next: {type: string, description: What to do}
     Overview:
       type: object
-      required: [now_ms, role, protection, alarms, rpo_ms, rows_rpo_ms, metadata_rpo_ms, has_rows, unflushed, queue_note, recoverable_revision, oldest_ms, verification, drill, archive, replicas, cluster, jobs, actions, latest_event, events_added]
+      required: [now_ms, role, protection, alarms, status, rpo_ms, rows_rpo_ms, metadata_rpo_ms, has_rows, unflushed, queue_note, recoverable_revision, oldest_ms, verification, drill, archive, replicas, cluster, jobs, actions, latest_event, events_added]
       properties:
         now_ms: {type: integer, description: The server's clock}
         role: {enum: [reader, admin]}
         protection: {$ref: "#/components/schemas/Protection"}
         alarms: {type: array, items: {$ref: "#/components/schemas/Protection"}, description: "The worst alarm comes first, and is also in `protection`"}
+        status: {$ref: "#/components/schemas/Status"}
         rpo_ms: {type: [integer, "null"], description: "`rows_rpo_ms`, or `metadata_rpo_ms` if that is null"}
         rows_rpo_ms: {type: [integer, "null"], description: Period of inserts and deletes that a restore would lose; null if not known}
         metadata_rpo_ms: {type: [integer, "null"], description: Period of metadata changes that a restore would lose; null if nothing can be restored}
@@ -273,11 +274,81 @@ components:
             rows_behind, flush_failed, queue_not_archived, metadata_only, history_damaged,
             source_lost_data, job_failed, jobs_late, cluster_critical, drill_failed, behind, never_backed_up,
             milvus_moved, rows_stored_wrongly, collection_unnamed, source_emptied,
-            restore_incomplete, restore_unverified, writes_lost,
+            restore_incomplete, restore_unverified, writes_lost, queue_gap, key_unknown,
             source_unreachable, stopped, objects_missing, bucket_damaged, damaged, archive_unreachable, archive_emptied]
         sentence: {type: string}
         advice: {type: [string, "null"]}
         command: {type: [string, "null"]}
+    Status:
+      type: object
+      description: What `eyrie status --output json` prints
+      required: [ok, headline, answers, findings, warnings, lines, rows_rpo_ms, metadata_rpo_ms, reach, restore_time_ms, tested_at_ms, archive, replicas, agent, notified]
+      properties:
+        ok: {type: boolean, description: Whether all three answers are yes}
+        headline: {type: string}
+        answers: {$ref: "#/components/schemas/Answers"}
+        findings: {type: array, items: {$ref: "#/components/schemas/OpenFinding"}}
+        warnings: {type: array, items: {$ref: "#/components/schemas/StatusWarning"}, description: Standing risks}
+        lines: {type: array, items: {$ref: "#/components/schemas/StatusLine"}, description: The answers and the figures in words}
+        rows_rpo_ms: {type: [integer, "null"]}
+        metadata_rpo_ms: {type: [integer, "null"]}
+        reach: {oneOf: [{$ref: "#/components/schemas/Reach"}, {type: "null"}]}
+        restore_time_ms: {type: [integer, "null"], description: An estimate}
+        tested_at_ms: {type: [integer, "null"]}
+        archive: {type: string}
+        replicas: {type: array, items: {$ref: "#/components/schemas/ReplicaCopy"}}
+        agent: {enum: [running, stopped, unknown]}
+        notified: {type: array, items: {type: string}}
+    Answers:
+      type: object
+      required: [restore, history, milvus]
+      properties:
+        restore: {enum: ["yes", "no", unknown], description: "Can the newest point in time be restored?"}
+        history: {enum: ["yes", "no", unknown], description: "Are history and replicas intact?"}
+        milvus: {enum: ["yes", "no", unknown], description: "Is Milvus well?"}
+    OpenFinding:
+      type: object
+      required: [code, question, answer, subject, depth, sentence, next]
+      properties:
+        code: {type: string}
+        question: {enum: [restore, history, milvus]}
+        answer: {enum: ["no", unknown]}
+        subject: {$ref: "#/components/schemas/FindingSubject"}
+        depth: {enum: [catalog, lookup, verification, drill]}
+        sentence: {type: string}
+        next: {type: string}
+    FindingSubject:
+      type: object
+      required: [kind]
+      properties:
+        kind: {enum: [archive, files, keys, newest_point, point, replica, store, bucket, queue, milvus]}
+        revision: {type: integer}
+        name: {type: string}
+    StatusWarning:
+      type: object
+      required: [sentence, next]
+      properties:
+        sentence: {type: string}
+        next: {type: string}
+    StatusLine:
+      type: object
+      required: [label, text]
+      properties:
+        label: {type: string}
+        text: {type: string}
+    Reach:
+      type: object
+      required: [continuous_since_ms, oldest_ms]
+      properties:
+        continuous_since_ms: {type: [integer, "null"], description: Every later time can be restored}
+        oldest_ms: {type: integer}
+    ReplicaCopy:
+      type: object
+      required: [name, address, behind_ms]
+      properties:
+        name: {type: string}
+        address: {type: string}
+        behind_ms: {type: [integer, "null"]}
     Unflushed:
       type: object
       required: [id, name, behind_ms]
@@ -314,7 +385,7 @@ components:
       properties:
         at_ms: {type: integer}
         ok: {type: boolean}
-        rto_ms: {type: [integer, "null"], description: Time until the restored metadata store responded; null if it did not}
+        rto_ms: {type: [integer, "null"], description: "Estimated time of a restore with its objects; null if the restored metadata store did not respond"}
     Storage:
       type: object
       required: [address, encrypted, keys, objects, stored_bytes]

@@ -217,6 +217,13 @@ groups:
         annotations:
           summary: The last restore drill failed
           description: A real restore may fail in the same way. The agent's log says what differed.
+      - alert: EyrieBackupNotRestorable
+        expr: eyrie_backup_answer{question="restore",answer="yes"} == 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: The newest point in time cannot be restored, or is not known to be restorable
+          description: "`eyrie status` says why, and what to do."
       - alert: EyrieBackupNoticesLost
         expr: increase(eyrie_backup_notices_failed_total[1h]) > 0
         labels: {severity: warning}

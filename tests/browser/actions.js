@@ -34,7 +34,7 @@ async function drill() {
   assert.equal((await runs()).length, before, "a plan starts nothing");
   await press("Start the drill");
   await sees(/succeeded Drill of revision \d+/);
-  await sees(/The restored metadata store responded after .* objects/);
+  await sees(/A restore would take about .* objects/);
   await page.getByRole("row", { name: /^drill .* ok / }).waitFor();
   await inspect("drill-result");
 }

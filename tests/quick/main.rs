@@ -6,5 +6,6 @@ mod encryption;
 mod installation;
 mod restore;
 mod retention;
+mod status;
 mod store;
 mod undo;

@@ -40,6 +40,19 @@ fn a_restore_replays_the_unflushed_writes_up_to_its_time() -> Result<()> {
 }
 
 #[test]
+fn a_plan_has_the_exact_number_of_rows_after_unflushed_deletes() -> Result<()> {
+    let mut milvus = Installation::unpack("2.6.3-local")?;
+    milvus.replay_with_backups()?;
+    milvus.lose_all()?;
+
+    // Of 40 flushed rows and 10 new ones, five were overwritten and three deleted.
+    let plan = milvus.backup("restore --data-dir eyrie-store/data --dry-run")?;
+    let birds = plan.lines().find(|line| line.trim().starts_with("birds ")).context("the collection")?;
+    assert_eq!(Vec::from_iter(birds.split_whitespace()), ["birds", "47", "rows"], "{plan}");
+    Ok(())
+}
+
+#[test]
 fn a_damaged_object_is_found_and_never_restored() -> Result<()> {
     let mut milvus = Installation::unpack("2.5.8-rocksmq")?;
     milvus.replay_with_backups()?;

@@ -196,7 +196,7 @@ impl Machine {
     /// The last step of a page: the backup continues, and its check passes.
     pub fn resume_backup(&mut self, page: &Runbook) -> Result<()> {
         self.start_backup()?;
-        self.run(&page.block("Exit code 0 is not enough")?).map(drop)
+        self.run(&page.block("the backup has caught up")?).map(drop)
     }
 
     /// Starts a store with this command, and waits until it is healthy.

@@ -160,14 +160,14 @@ fn a_restarted_agent_is_not_healthy_before_it_has_caught_up() -> Result<()> {
 }
 
 #[test]
-fn failed_drill_by_hand_is_an_alarm_until_the_offered_drill_succeeds() -> Result<()> {
+fn failed_drill_by_hand_is_an_alarm_until_its_check_passes() -> Result<()> {
     let world = World::start()?;
     ensure!(world.milvus.backup("drill --command false")?.code == 1);
     let banner = world.alarm("drill_failed", 503)?;
     world.notices_are(&["drill-failed"])?;
 
-    let (code, output) = world.run_offered(&banner)?;
-    ensure!(code == 0, "{output}");
+    ensure!(banner.to_string().contains("drill --command COMMAND"), "{banner}");
+    world.milvus.backup_ok("drill --command true")?;
     world.protected()?;
     world.until("the drill is shown", || world.overview()["drill"]["ok"] == true)?;
     world.notices_are(&["drill-failed", "job-recovered"])
@@ -223,13 +223,14 @@ fn unflushed_rows_are_shown_and_are_no_alarm() -> Result<()> {
 }
 
 #[test]
-fn large_loss_is_a_warning_until_it_is_acknowledged() -> Result<()> {
+fn large_loss_is_an_alarm_until_it_is_acknowledged() -> Result<()> {
     let mut world = World::start()?;
     let before = world.milvus.store.revision()?;
     // the state of a collection that Milvus is dropping
     let (key, info) = collection(1, "birds");
     world.milvus.put(&[(key, Message(info).number(13, 2).0)])?;
-    let banner = world.alarm("source_lost_data", 200)?;
+    // a restore needs a flag now
+    let banner = world.alarm("source_lost_data", 503)?;
     world.notices_are(&["source-lost-data"])?;
     let point = format!("--timeline 1 --at {before}");
     ensure!(fs::read_to_string(world.milvus.path("notices"))?.contains(&point));

@@ -6,6 +6,7 @@ use anyhow::{Context, Result, ensure};
 use eyrie_test_support::assert_says;
 use eyrie_tests::files::files;
 use eyrie_tests::small_milvus::{SmallMilvus, log_name};
+use serde_json::{Value, json};
 
 use crate::holds::SHORT_RETENTION;
 use crate::replicas::{keygen, restore};
@@ -85,6 +86,39 @@ fn a_rebuild_leaves_out_damage_and_hides_no_missing_object() -> Result<()> {
     milvus.backup_ok("rebuild")?;
     ensure!(milvus.path("archive/catalog/000000000001.json").exists());
     Ok(())
+}
+
+#[test]
+fn a_rebuild_reports_the_objects_that_its_keys_do_not_open() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    milvus.configure(&format!("recipients: [{}]", keygen(&milvus)?))?;
+    back_up(&milvus, 1)?;
+    fs::rename(milvus.path("key"), milvus.path("old"))?;
+    milvus.configure(&format!("recipients: [{}]", keygen(&milvus)?))?;
+    // as after the expiry of all metadata that the old key reads
+    let old_snapshots = files(&milvus.path("archive/full"))?;
+    milvus.compact()?;
+    back_up(&milvus, 2)?;
+    old_snapshots.keys().try_for_each(|name| fs::remove_file(milvus.path("archive/full").join(name)))?;
+    fs::remove_dir_all(milvus.path("archive/catalog"))?;
+
+    let rebuilt = milvus.backup("rebuild --identity key")?;
+    ensure!(rebuilt.code == 1, "{rebuilt:?}");
+    assert_says!(rebuilt.text, "objects_need_another_key", 2);
+    milvus.flush(3)?;
+    ensure!(milvus.backup("take")?.code == 2, "it is not known that the earlier key still exists");
+
+    let checked: Value = serde_json::from_str(&milvus.backup("check -w json")?.stdout)?;
+    assert_eq!(checked["restorable"]["keys"]["has_unknown_recipients"], true, "{checked}");
+    let listed: Value = serde_json::from_str(&milvus.backup("keys list -w json")?.stdout)?;
+    ensure!(
+        listed["keys"].as_array().is_some_and(|keys| keys.len() == 1 && keys[0]["cannot_read"] != json!([])),
+        "{listed}"
+    );
+    restore(&milvus, "--identity key --identity old", &[1, 2, 3])?;
+
+    milvus.backup_ok("drill --identity key --identity old")?;
+    milvus.backup_ok("check").map(drop)
 }
 
 /// Returns the revision.

@@ -302,9 +302,13 @@ fn damage_that_a_drill_or_verification_has_found_is_shown_and_repaired() -> Resu
         let check = milvus.backup("check")?;
         assert!(check.code == 1, "after {finder}: {check:?}");
         assert_says!(check.text, "is_damaged");
-        assert_says!(milvus.backup_ok("list")?, "objects_missing");
+        let listed = milvus.backup("list")?;
+        assert_eq!(listed.code, 1);
+        assert_says!(listed.text, "objects_missing");
 
-        milvus.backup_ok("verify --repair")?;
+        // only a drill closes a failed drill
+        assert_eq!(milvus.backup("verify --repair")?.code, i32::from(finder == "drill"));
+        milvus.backup_ok("drill")?;
         restore(&milvus, revision, segment)?;
     }
     Ok(())

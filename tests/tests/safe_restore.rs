@@ -83,8 +83,12 @@ fn latest_says_so_if_it_is_not_the_newest_revision() -> Result<()> {
     std::fs::remove_file(milvus.path("bucket").join(log_name(2, 1000)))?;
     milvus.backup("take")?;
 
-    for (command, verdict_lines) in [("drill", 1), ("restore --data-dir new --to-bucket ./new-bucket --dry-run", 0)] {
-        let text = milvus.backup_ok(command)?;
+    for (command, code, verdict_lines) in
+        [("drill", 1, 2), ("restore --data-dir new --to-bucket ./new-bucket --dry-run", 0, 0)]
+    {
+        let outcome = milvus.backup(command)?;
+        let text = outcome.text;
+        ensure!(outcome.code == code, "{text}");
         let first = text.lines().nth(verdict_lines).unwrap_or_default();
         ensure!(first.starts_with("WARNING") && text.contains(&log_name(2, 1000)), "{text}");
     }

@@ -80,6 +80,7 @@ const AGENT_ORDER: &[&[&str]] = &[
     &[
         "alarm_watch",
         "alarms",
+        "assessment",
         "backlog",
         "backup_id",
         "bucket",
@@ -87,12 +88,14 @@ const AGENT_ORDER: &[&[&str]] = &[
         "connections",
         "control",
         "descriptions",
+        "drill",
         "flushes",
         "grant_keeper",
         "http",
         "job_history",
         "jobs",
         "lock_keeper",
+        "lost_records",
         "metrics",
         "milvus_watch",
         "monitor",
@@ -102,7 +105,6 @@ const AGENT_ORDER: &[&[&str]] = &[
         "status",
         "supervisor",
     ],
-    &["drill"],
     &["error", "limits", "time_left"],
 ];
 const SERVER_ORDER: &[&[&str]] = &[

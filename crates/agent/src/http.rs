@@ -7,9 +7,11 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use eyrie_archive::assessment::Judge;
 use eyrie_basics::UnixMillis;
 use serde_json::Value;
 
+use crate::assessment::describe;
 use crate::clock::Now;
 use crate::status::Status;
 
@@ -36,7 +38,7 @@ async fn metrics(State(pages): State<Pages>) -> Response {
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response()
 }
 
-/// Fails while an alarm is critical. Lists the alarms that cause notices, one on each line.
+/// Fails while the newest point in time cannot be restored, or an alarm is critical. Lists the alarms that cause notices, one on each line.
 async fn health(State(pages): State<Pages>) -> (StatusCode, String) {
     let health = pages.status.health();
     let alarms = health.alarms.iter().filter(|alarm| alarm.is_urgent());
@@ -47,6 +49,10 @@ async fn health(State(pages): State<Pages>) -> (StatusCode, String) {
         _ if health.is_healthy => (StatusCode::OK, format!("ok\n{}", lines.concat())),
         Some(why) if lines.is_empty() => {
             (StatusCode::SERVICE_UNAVAILABLE, eyrie_text::safe_text(&format!("this agent is on standby: {why}\n")))
+        }
+        None if lines.is_empty() => {
+            let findings = health.assessment.findings_for(Judge::Backup).map(|finding| describe(finding) + "\n");
+            (StatusCode::SERVICE_UNAVAILABLE, eyrie_text::safe_text(&findings.collect::<String>()))
         }
         _ => (StatusCode::SERVICE_UNAVAILABLE, lines.concat()),
     }

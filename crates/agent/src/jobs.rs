@@ -174,16 +174,9 @@ fn damage(report: &Report) -> String {
         "found {} and {}; first: {}. Next: {verify}",
         plural(report.damaged_files, "damaged file"),
         plural(report.catalog.len() as u64, "catalog error"),
-        first_damage(report),
+        report.describe_first_damage(),
         verify = command!("verify")
     )
-}
-
-/// The first damage that a verification found.
-pub(crate) fn first_damage(report: &Report) -> String {
-    let first = report.catalog.first().map(|one| one.what.clone());
-    let first = first.or_else(|| report.damaged.first().map(|one| format!("{}: {}", one.path, one.what)));
-    first.unwrap_or_else(|| report.notes.join("; "))
 }
 
 /// Runs a job alongside the running tail.

@@ -20,6 +20,7 @@
 
 mod alarm_watch;
 pub mod alarms;
+pub mod assessment;
 mod backlog;
 mod backup_id;
 mod bucket;
@@ -36,6 +37,7 @@ mod job_history;
 mod jobs;
 pub mod limits;
 mod lock_keeper;
+mod lost_records;
 mod metrics;
 mod milvus_watch;
 mod monitor;

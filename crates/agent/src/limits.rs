@@ -77,8 +77,15 @@ pub(crate) const BACKLOG_NOTE_VALID_MS: u64 = 30_000;
 pub(crate) const MILVUS_WATCH_PAUSE: Duration = Duration::from_secs(30);
 /// Age up to which `check` believes the agent's last finding that Milvus has moved.
 pub(crate) const MILVUS_MOVE_VALID_MS: u64 = 5 * 60_000;
-/// How long a recovery reports lost messages of the queue, and a store that has gone back. After a day, a rollback would
-/// lose more than it restores.
+/// How long `check` and `status` wait for the store, including the comparison of its history.
+pub(crate) const STORE_READ_LIMIT: Duration = Duration::from_secs(10);
+/// How long `status` waits for a replica.
+pub(crate) const REPLICA_READ_LIMIT: Duration = Duration::from_secs(20);
+/// How long `status` waits for the page of an agent on this machine.
+pub(crate) const AGENT_PAGE_LIMIT: Duration = Duration::from_secs(3);
+/// Pause before the agent asks again whether it may continue an archive that has lost records.
+pub(crate) const LOST_RECORDS_PAUSE: Duration = Duration::from_secs(5);
+/// How long a recovery reports a store that has gone back. After a day, a rollback would lose more than it restores.
 pub(crate) const RECOVERY_LOSS_MS: u64 = 24 * 3600 * 1000;
 
 /// The pause between two readings of Milvus's grants. Milvus's proxies go on accepting a grant that it has deleted by mistake.

@@ -1,6 +1,7 @@
 //! Prometheus metrics of the agent. Dashboards and alerts depend on the names.
 
 use eyrie_archive::Completeness;
+use eyrie_archive::assessment::{Answer, Answers};
 use eyrie_archive::record::Drilled;
 use eyrie_text::build;
 use prometheus::{Gauge, GaugeVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
@@ -25,6 +26,7 @@ pub(crate) struct Metrics {
     registry: Registry,
     pub(crate) up: IntGauge,
     healthy: IntGauge,
+    answers: IntGaugeVec,
     alarms: IntGaugeVec,
     rpo_secs: GaugeVec,
     rows_safe_until: Gauge,
@@ -80,6 +82,7 @@ impl Metrics {
         let metrics = Self {
             up: metric!(IntGauge, "up", "1 while continuous backup is running"),
             healthy: metric!(IntGauge, "healthy", "1 while /healthz succeeds"),
+            answers: metric!(IntGaugeVec, "answer", "1 for the present answer to a question", "question", "answer"),
             alarms: metric!(IntGaugeVec, "alarm", "1 while the alarm is active", "alarm", "level"),
             rpo_secs: metric!(GaugeVec, "rpo_seconds", "Period that a restore would lose, NaN: unknown", "of"),
             rows_safe_until: metric!(
@@ -143,7 +146,13 @@ impl Metrics {
     pub(crate) fn set_alarms(&self, facts: &Facts) {
         let health = Health::of(facts);
         self.healthy.set(health.is_healthy.into());
-        self.damaged.set(facts.damage.as_ref().map_or(0, |damage| i64::try_from(damage.files).unwrap_or(i64::MAX)));
+        self.damaged.set(i64::try_from(health.damaged_files).unwrap_or(i64::MAX));
+        let Answers { restore, history, milvus } = health.answers;
+        for (question, present) in [("restore", restore), ("history", history), ("milvus", milvus)] {
+            for answer in [Answer::Yes, Answer::Unknown, Answer::No] {
+                self.answers.with_label_values(&[question, answer.name()]).set((answer == present).into());
+            }
+        }
         for &kind in AlarmKind::VARIANTS {
             let is_active = health.alarms.iter().any(|alarm| alarm.kind == kind);
             self.alarms.with_label_values(&[kind.name().as_str(), kind.level().name()]).set(is_active.into());

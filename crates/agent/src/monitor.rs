@@ -3,8 +3,10 @@
 //! The writer can't do this: it has the catalog in memory, and does not notice if the bucket loses it.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use eyrie_archive::assessment::{DamagedFiles, EvidenceDepth};
 use eyrie_archive::{Catalog, Reading, Seq, names};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
@@ -17,7 +19,8 @@ use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 use tokio::sync::{Notify, watch};
 
-use crate::alarms::{ArchiveFailure, ArchiveSummary, CriticalFinding, Damage, Phase, SourceReport};
+use crate::alarms::{ArchiveSummary, CriticalFinding, Phase, SourceReport};
+use crate::assessment::Examination;
 use crate::status::Status;
 
 /// Interval at which new records are read for a console.
@@ -47,6 +50,8 @@ pub struct Monitor {
     pub status: Arc<Status>,
     archive: watch::Sender<KnownArchive>,
     wake: Arc<Notify>,
+    /// Whether a writer has begun, which may have left damage of the catalog behind a checkpoint.
+    has_new_writer: Arc<AtomicBool>,
 }
 
 /// What is known of the archive. Both are `None` before the first attempt to read it.
@@ -70,7 +75,12 @@ impl Monitor {
     }
 
     pub(crate) fn start(config: &Config, status: Status, check: SourceCheck) -> Result<Self> {
-        let monitor = Self { status: Arc::new(status), archive: watch::Sender::default(), wake: Arc::default() };
+        let monitor = Self {
+            status: Arc::new(status),
+            archive: watch::Sender::default(),
+            wake: Arc::default(),
+            has_new_writer: Arc::default(),
+        };
         let follower = ArchiveFollower {
             monitor: monitor.clone(),
             config: config.clone(),
@@ -100,6 +110,12 @@ impl Monitor {
     pub(crate) fn refresh(&self) {
         self.wake.notify_one();
     }
+
+    /// The same after a writer has begun.
+    pub(crate) fn refresh_for_new_writer(&self) {
+        self.has_new_writer.store(true, Ordering::Relaxed);
+        self.refresh();
+    }
 }
 
 /// Reads the new records of the catalog, and checks that the archive still has its files.
@@ -111,11 +127,11 @@ struct ArchiveFollower {
     read_at: Option<Instant>,
     probed_at: Instant,
     /// The newest full snapshot, if it does not exist.
-    missing: Option<Damage>,
+    missing: Option<DamagedFiles>,
     sampled_at: Instant,
     samples: u64,
     /// What the last sample has found.
-    unusable: Option<Damage>,
+    unusable: Option<DamagedFiles>,
 }
 
 impl ArchiveFollower {
@@ -143,10 +159,15 @@ impl ArchiveFollower {
     /// The catalog, if it has changed.
     async fn refresh(&mut self, last: Option<&Reading>) -> Result<Option<Reading>> {
         let (Some(last), Some(read_at)) = (last, self.read_at) else { return self.read().await.map(Some) };
-        if !last.damage.is_empty() && read_at.elapsed() >= REREAD_EVERY {
+        let has_new_writer = self.monitor.has_new_writer.swap(false, Ordering::Relaxed);
+        if !last.damage.is_empty() && (has_new_writer || read_at.elapsed() >= REREAD_EVERY) {
             return self.read().await.map(Some);
         }
+        let written = self.monitor.status.written_head();
         let newer = self.archive.read_newer_catalog(last).await?;
+        if self.has_lost_its_end(last, newer.as_ref(), written).await? {
+            return self.read().await.map(Some);
+        }
         if self.probed_at.elapsed() < PROBE_EVERY {
             return Ok(newer);
         }
@@ -169,10 +190,18 @@ impl ArchiveFollower {
         Ok(newer)
     }
 
+    /// Whether the archive has lost its newest records since the last reading. They either include the last record that
+    /// was read, or they keep the new reading from reaching the record that was `written` before it.
+    async fn has_lost_its_end(&self, last: &Reading, newer: Option<&Reading>, written: Option<Seq>) -> Result<bool> {
+        if Some(newer.unwrap_or(last).catalog.head().seq) < written {
+            return Ok(true);
+        }
+        // without a newer record, the reading has looked for the last one
+        Ok(newer.is_some() && self.archive.stat(&names::record(last.catalog.head().seq)).await?.is_none())
+    }
+
     async fn probe_sample(&mut self, catalog: &Catalog) -> Result<()> {
-        let found = self.archive.probe(catalog).await?;
-        self.unusable =
-            found.map(|files| Damage { is_urgent: true, files: files.count(), example: files.describe_first() });
+        self.unusable = self.archive.probe(catalog).await?;
         self.sampled_at = Instant::now();
         Ok(())
     }
@@ -204,7 +233,7 @@ impl ArchiveFollower {
     async fn probe_snapshot(&mut self, catalog: &Catalog) -> Result<()> {
         self.probed_at = Instant::now();
         let newest = catalog.current().newest_full().map(|full| &full.taken.stored.path);
-        let Some(path) = newest else {
+        let Some(path) = newest.filter(|path| !catalog.is_damaged(path)) else {
             self.missing = None;
             return Ok(());
         };
@@ -212,7 +241,13 @@ impl ArchiveFollower {
             None => Some("the newest full snapshot is missing"),
             Some(stat) => stat.is_frozen.then_some(FROZEN),
         };
-        self.missing = fault.map(|what| Damage { is_urgent: true, files: 1, example: format!("{path}: {what}") });
+        self.missing = fault.map(|what| DamagedFiles {
+            affects_newest: true,
+            count: 1,
+            example: format!("{path}: {what}"),
+            depth: EvidenceDepth::Lookup,
+            is_frozen: what == FROZEN,
+        });
         Ok(())
     }
 
@@ -221,13 +256,8 @@ impl ArchiveFollower {
             Ok(newer) => (newer, None),
             Err(error) => (None, Some(error)),
         };
-        let failure = error.as_ref().and_then(|error| match error.kind {
-            ErrorKind::NoArchive if !was_read => None,
-            ErrorKind::NoArchive | ErrorKind::ArchiveVanished | ErrorKind::CatalogDamaged => {
-                Some(ArchiveFailure::Emptied(error.what()))
-            }
-            _ => Some(ArchiveFailure::Unreachable(error.to_string())),
-        });
+        let failure =
+            error.as_ref().filter(|error| was_read || error.kind != ErrorKind::NoArchive).map(Examination::classify);
         if error.is_some() {
             self.read_at = None;
             // secrets may have been replaced

@@ -25,7 +25,7 @@ use tokio::sync::Mutex;
 use crate::alarms::{ReplicaFacts, ReplicaFailure};
 use crate::clock::Now;
 use crate::error::AgentError;
-use crate::jobs::{Job, JobMemory, choose_sample, first_damage, verify_slice};
+use crate::jobs::{Job, JobMemory, choose_sample, verify_slice};
 use crate::run::Stopped;
 use crate::status::Status;
 use crate::time_left::CopyLog;
@@ -271,7 +271,8 @@ impl ReplicaKeeper {
 
     async fn record(&self, replica: &Archive, report: &Report, copier: &Mutex<Copier>) -> Result<(), AgentError> {
         // the catalog can't record its own damage
-        let unrecorded = (!report.catalog.is_empty() || !report.notes.is_empty()).then(|| first_damage(report));
+        let unrecorded =
+            (!report.catalog.is_empty() || !report.notes.is_empty()).then(|| report.describe_first_damage());
         self.update(|facts| facts.unrecorded_damage = unrecorded);
 
         let mut copier = copier.lock().await;

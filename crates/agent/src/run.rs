@@ -172,7 +172,7 @@ fn observing(reporter: Reporter, agent: AgentHandle, ready: impl Fn() + Send + S
         agent.status.update(&event, Now::read());
         agent.jobs.observe(&event);
         if let Event::Begun { .. } = event {
-            agent.monitor.refresh();
+            agent.monitor.refresh_for_new_writer();
             once.call_once(&ready);
         }
         reporter.report(event);

@@ -23,7 +23,7 @@ use crate::jobs::{self, Job, JobMemory, JobReport};
 use crate::limits::{SCHEDULE_TICK, SNAPSHOT_WAIT_MAX, STANDBY_EVERY};
 use crate::notify::{Notifications, Severity};
 use crate::run::Stopped;
-use crate::{AgentHandle, StartOptions};
+use crate::{AgentHandle, StartOptions, lost_records};
 
 /// The agent's main task.
 pub(crate) struct Supervisor {
@@ -39,8 +39,11 @@ impl Supervisor {
     pub(crate) async fn run(self, mut history: JobHistory) -> Result<()> {
         let mut retry = RetryPolicy::default();
         let mut flushes = Flushes::new(&self.config, self.agent.status.clone());
+        let mut lost_records = None;
         loop {
-            let Err(error) = self.follow(&mut history, flushes.as_mut(), &retry).await else { return Ok(()) };
+            let Err(error) = self.follow(&mut history, flushes.as_mut(), &retry, lost_records.take()).await else {
+                return Ok(());
+            };
             if self.stopped.clone().now_or_never().is_some() {
                 return Ok(());
             }
@@ -52,6 +55,13 @@ impl Supervisor {
             self.agent.jobs.ended("interrupted");
             if is_standby {
                 self.pause(STANDBY_EVERY).await;
+                continue;
+            }
+
+            if error.kind == ErrorKind::CatalogDamaged {
+                lost_records = lost_records::find_acceptable(&self.config).await;
+            }
+            if lost_records.is_some() {
                 continue;
             }
 
@@ -75,20 +85,31 @@ impl Supervisor {
     }
 
     /// Runs one tail, the scheduled jobs and the flushes. Opens the source and the buckets again, so that rotated
-    /// secrets take effect.
-    async fn follow(&self, history: &mut JobHistory, flushes: Option<&mut Flushes>, retry: &RetryPolicy) -> Result<()> {
-        let backup = BackupJob::open(self.config.clone(), retry.observe(&self.reporter)).await?;
+    /// secrets take effect. `lost_records` is the damage of the catalog that this run accepts.
+    async fn follow(
+        &self,
+        history: &mut JobHistory,
+        flushes: Option<&mut Flushes>,
+        retry: &RetryPolicy,
+        lost_records: Option<String>,
+    ) -> Result<()> {
+        let accepts_damage = lost_records.is_some();
+        let reporter = lost_records::announce(lost_records, retry.observe(&self.reporter), &self.agent);
+        let backup = BackupJob::open(self.config.clone(), reporter).await?;
         let mut options = backup.archive.writer_options();
         options.must_exist = retry.has_worked();
         // these apply only once: a writer that took over since must not be displaced
         options.take_over = self.options.take_over && !options.must_exist;
-        options.accept_damage = self.options.accept_damage && !options.must_exist;
+        options.accept_damage = accepts_damage || self.options.accept_damage && !options.must_exist;
 
         let (handle, mut commands) = commands::channel();
         let mut stop = self.stopped.clone().boxed();
         let tail = backup.run_with(Until::Stopped, &options, Some(&mut commands), &mut stop);
         tokio::select! {
             ended = tail => ended.map(drop),
+            damage = lost_records::wait_for_acceptable(&self.config, &self.agent) => {
+                Err(Error::new(ErrorKind::CatalogDamaged, damage))
+            }
             never = self.run_jobs(&backup, &handle, history) => match never {},
             never = Flushes::run(flushes, &handle) => match never {},
         }
@@ -281,8 +302,8 @@ impl Supervisor {
                 let drill = format!("restore drill of revision {}", drilled.revision);
                 if drilled.ok {
                     self.reporter.info(format!(
-                        "{drill} succeeded: {}; a restore would lose {rpo:.1} s of metadata changes (RPO); the \
-                         restored metadata store responded after {rto:.1} s (RTO)",
+                        "{drill} succeeded: {}; a restore would lose {rpo:.1} s of metadata changes (RPO); it \
+                         would take about {rto:.1} s (RTO, an estimate)",
                         drilled.detail
                     ));
                 } else {

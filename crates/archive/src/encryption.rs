@@ -14,6 +14,9 @@ use crate::{
     names::Encoding,
 };
 
+/// Stands for the recipient of objects that none of the keys of a rebuild could open. It is stored, and never changes.
+pub const UNKNOWN_KEY: &str = "an unknown earlier key";
+
 /// The recipients of a past period.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyPeriod {
@@ -62,7 +65,7 @@ impl KeysNeeded {
     }
 
     fn require(&mut self, recipients: &[String]) {
-        if recipients.is_empty() {
+        if recipients.is_empty() || recipients == [UNKNOWN_KEY] {
             self.has_unknown_recipients = true;
         } else if !self.recipients.iter().any(|known| known == recipients) {
             self.recipients.push(recipients.to_vec());
@@ -97,6 +100,11 @@ impl Catalog {
     /// The recipients before each change of them, oldest first.
     pub fn earlier_keys(&self) -> &[KeyPeriod] {
         &self.earlier_keys
+    }
+
+    /// The record from which the catalog has known that objects need [a key that it cannot name](UNKNOWN_KEY).
+    pub(crate) fn find_unknown_key(&self) -> Option<Seq> {
+        self.earlier_keys.iter().rfind(|period| period.sealed_to == [UNKNOWN_KEY]).map(|period| period.until)
     }
 
     /// Whether the recipients were ever changed. Only then does [`Catalog::keys_needed`] need the index to be exact.

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! records ─▶ catalog ─▶ spans, verdict, resolve ─▶ restore plan
-//!               │            verify plan
+//!               │            assessment, verify plan
 //!               └─▶ retention ─▶ expiry: write the record, then delete the files
 //! ```
 //! A snapshot chain, or chain, is a full snapshot with the change-log segments that continue it.
@@ -10,8 +10,10 @@
 //! Pure functions: no network, clock or cryptography, and no knowledge of the contents of snapshot files. The formats
 //! are specified in docs/format/archive.md.
 
+pub mod assessment;
 pub mod catalog;
 pub mod codec;
+pub mod default_restore;
 pub mod encryption;
 mod error;
 mod hash;
@@ -26,6 +28,7 @@ pub mod loss;
 pub mod merge;
 pub mod names;
 pub mod packs;
+pub mod reach;
 pub mod receipts;
 pub mod record;
 pub mod replica;

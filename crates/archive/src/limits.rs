@@ -154,3 +154,7 @@ pub const ROWS_SAMPLED: u8 = 20;
 
 /// Copies of objects that the plan of a restore lists one by one: a few megabytes of JSON. Further ones are counted.
 pub const PLANNED_COPIES_LISTED_MAX: usize = 10_000;
+
+/// A gap in Milvus's queue is an open finding for this long, unless it is acknowledged earlier. Later, a rollback to the
+/// gap would lose more than it restores.
+pub const QUEUE_GAP_OPEN_MS: u64 = 24 * 3600 * 1000;

@@ -21,8 +21,8 @@ pub(crate) use self::hole_cause::NOT_IN_REPLICA;
 pub use self::hole_cause::{EXISTS_CAUSE, HoleCause, INDEX_FILE_LOST};
 pub use self::inline::{Inline, StoredSetup, TailStored};
 pub use self::maintenance::{
-    Checkpoint, ComparisonTurn, DamagedFile, DeletionDone, Depth, Drilled, Expired, ObjectsRemoved, Repacked,
-    TailRange, UndeletedFile, Verified,
+    Checkpoint, ComparisonTurn, DamagedFile, DeletionDone, Depth, DrillCheck, DrillScope, Drilled, Expired,
+    ObjectsRemoved, Repacked, TailRange, UndeletedFile, Verified,
 };
 pub use self::milvus::{
     Acknowledged, Collection, CollectionPeak, Decrease, MilvusSummary, QueueWindow, SegmentFault, SegmentFaultKind,
@@ -139,7 +139,7 @@ pub enum RecordBody {
     SegmentFault(SegmentFault),
     /// A check whether Milvus has unflushed writes has begun, or has a result.
     WriteCheck(WriteCheck),
-    /// The user has confirmed that the source is meant to be without what it has lost so far.
+    /// The user has accepted the open findings that can be acknowledged, or a standing risk.
     Acknowledged(Acknowledged),
 }
 

@@ -453,6 +453,11 @@ fn missing_at(line: &Timeline, revision: Revision) -> Option<MissingData> {
 }
 
 impl MissingData {
+    /// Whether the objects were archived, and files of the archive are damaged.
+    pub fn is_damage(&self) -> bool {
+        matches!(self, Self::DamagedObjects { .. } | Self::DamagedIndex { .. })
+    }
+
     /// What these ranges of missing objects lack together; `None` without any.
     pub fn of_holes(holes: &[(Seq, &HoleFound)]) -> Option<Self> {
         let named = || holes.iter().filter(|(_, found)| !found.objects.is_empty());

@@ -1,5 +1,5 @@
-//! The verdict: what a restore of a point in time gives. It is computed here and nowhere else; commands, exit codes,
-//! metrics and pages display it, and retention and restore plan with it.
+//! What a restore of a point in time gives, by the catalog. Retention and restore plan with it, and the
+//! [assessment](crate::assessment) begins with it.
 
 use std::fmt;
 
@@ -7,8 +7,9 @@ use serde::Serialize;
 
 use crate::{
     catalog::{Catalog, DatedSummary, Timeline},
+    default_restore::{DefaultRequest, DefaultRestore},
     encryption::KeysNeeded,
-    ids::{Revision, TimelineId, UnixMillis},
+    ids::{Revision, Seq, TimelineId, UnixMillis},
     limits::ROWS_CURRENT_MS,
     loss::SourceLoss,
     record::{QueueWindow, SegmentFault, Unflushed, WriteCheck},
@@ -57,6 +58,9 @@ pub struct Verdict {
 /// The verdict on the present: what a restore would give now, and what it would lose.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Protection {
+    /// The newest record of the catalog.
+    #[serde(skip)]
+    pub head: Seq,
     /// The newest archived revision of the current timeline; `None` before its first full snapshot.
     pub newest: Option<Verdict>,
     /// The newest revision of the current timeline that [is restorable](Verdict::is_restorable).
@@ -78,6 +82,9 @@ pub struct Protection {
     pub is_unflushed_uncertain: bool,
     /// The source has lost most of what an earlier point in time has.
     pub loss: Option<SourceLoss>,
+    /// What a restore of everything does without a flag.
+    #[serde(skip)]
+    pub default_restore: DefaultRestore,
     /// The IDs of collections that Milvus has written to after their keys were deleted. A restore lacks them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unnamed: Vec<i64>,
@@ -102,6 +109,15 @@ impl Verdict {
     /// Whether everything that the timeline is set up to archive can be restored.
     pub fn is_restorable(&self) -> bool {
         matches!(self.state, Completeness::Complete | Completeness::MetadataOnly)
+    }
+
+    /// The damage that makes the point in time incomplete, if that is the cause.
+    pub fn describe_damage(&self) -> Option<String> {
+        match (&self.lost, &self.lacks) {
+            (Some(cause @ Cause::Damaged { .. }), _) => Some(cause.to_string()),
+            (_, Some(lack)) if lack.is_damage() => Some(lack.to_string()),
+            _ => None,
+        }
     }
 }
 
@@ -223,7 +239,10 @@ impl Catalog {
         let is_earlier = summary.as_ref().is_some_and(|known| Some(known.revision) != restorable);
         let rows = summary.as_ref().zip(metadata_until_ms).map(|(known, until)| proven_rows(known, until, is_earlier));
 
+        let loss = self.source_loss();
+        let request = DefaultRequest { timeline: None, needs_objects: true, accepts_loss: false };
         let mut protection = Protection {
+            head: self.head().seq,
             newest: line.newest_revision().map(|revision| self.verdict(line, revision)),
             restorable: restorable.map(|revision| self.verdict(line, revision)),
             metadata_until_ms,
@@ -232,7 +251,8 @@ impl Catalog {
             rows_behind_ms: rows.map(|(_, behind_ms)| behind_ms),
             queue_window: summary.and_then(|known| known.summary.queue_window),
             is_unflushed_uncertain: is_earlier,
-            loss: self.source_loss(),
+            default_restore: self.choose_default(request, loss.as_ref(), restorable),
+            loss,
             unnamed: line.unnamed.clone(),
             segment_faults: line.segment_faults.clone(),
             before_faults: self.find_point_before_faults(),

@@ -255,7 +255,7 @@ fn endings() -> impl Strategy<Value = RecordBody> {
             }),
         (any::<(u64, i64, bool, u64, u64)>(), words()).prop_map(|((full, revision, ok, rpo_ms, rto_ms), detail)| {
             let (full, revision) = (Seq(full), Revision(revision));
-            RecordBody::Drilled(Drilled { full, revision, ok, rpo_ms, rto_ms, detail, turn: None })
+            RecordBody::Drilled(Drilled { full, revision, ok, rpo_ms, rto_ms, detail, turn: None, scope: None })
         }),
         (seqs(), vec(range, 0..3), seqs(), option::of(removed), option::of(any::<u64>()), words()).prop_map(
             |(fulls, tails, superseded, objects, before, policy)| {

@@ -38,6 +38,7 @@ pub(crate) fn run(args: Vec<OsString>) -> Exit {
 pub(crate) fn all_commands() -> Command {
     let serve = flags::all().map(|one| flag(one.name, !matches!(one.kind, flags::Kind::Bool)));
     Command::new("eyrie").disable_help_subcommand(true).subcommands([
+        backup::status_command(),
         up::Options::command().name("up"),
         Command::new("serve").about("Start a member, as etcd does").disable_help_flag(true).args(serve),
         of_tree(eyrie_ctl::commands()).name("ctl"),

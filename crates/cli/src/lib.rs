@@ -40,6 +40,7 @@ type Exit<T = i32> = Result<T, i32>;
 const HELP: &str = "\
 Eyrie: an etcd-compatible metadata store, and backup for Milvus.
 
+  eyrie status     show whether Milvus is protected, and what to do next
   eyrie up         start a local store with backup and console, without configuration
   eyrie serve      start a member with etcd's flags, ETCD_* variables or --config-file
   eyrie ctl        send requests to a member, as etcdctl does    (eyrie ctl put foo bar)
@@ -66,7 +67,7 @@ pub fn main() -> ! {
     let called = Path::new(&program).file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     match args.first().and_then(|command| command.to_str()) {
         // it chooses for each of its commands
-        Some("backup") => {}
+        Some("backup" | "status") => {}
         Some("agent" | "console" | "doctor" | "up") => Leasing::LateForViews.apply(),
         _ => Leasing::Strict.apply(),
     }
@@ -92,6 +93,7 @@ fn eyrie(program: &str, mut args: Vec<OsString>) -> Exit {
         "ctl" => Ok(eyrie_ctl::run(&format!("{program} ctl"), args, utl::run)),
         "utl" => Ok(utl::run(args)),
         "backup" => backup::run(args),
+        "status" => backup::run([vec![first.clone()], args].concat()),
         "milvus-backup" => milvus_backup::run(&format!("{program} milvus-backup"), args),
         "agent" => agent::run(args),
         "console" => console::run(args),

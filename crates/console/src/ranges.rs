@@ -1,6 +1,6 @@
 //! What can be restored at which time, and the same in a fixed number of columns.
 
-use eyrie_archive::{Catalog, Cause, MissingData, RevisionPoint, RevisionRange, Timeline, TimelineId};
+use eyrie_archive::{Catalog, Cause, MissingData, RevisionRange, TimelineId};
 use eyrie_text::printable;
 use serde::Serialize;
 
@@ -57,7 +57,7 @@ pub(crate) fn of(catalog: &Catalog) -> Vec<Range> {
                     all.extend(last.map(|last| lost(last, state, gap.cause.to_string())));
                 }
                 RevisionRange::Span(span) => {
-                    let from_ms = time_of(timeline, span.from);
+                    let from_ms = timeline.time_of(span.from).0;
                     if let Some(last) = all.last_mut() {
                         last.to_ms = from_ms.max(last.from_ms);
                         last.revisions[1] =
@@ -72,7 +72,7 @@ pub(crate) fn of(catalog: &Catalog) -> Vec<Range> {
                         .map(|lacks| printable(lacks.to_string()));
                     all.push(Range {
                         from_ms,
-                        to_ms: time_of(timeline, span.to).max(unchanged.unwrap_or(from_ms)),
+                        to_ms: timeline.time_of(span.to).0.max(unchanged.unwrap_or(from_ms)),
                         state: if cause.is_some() { RangeState::MetadataOnly } else { RangeState::Recoverable },
                         timeline: timeline.id,
                         revisions: [span.from, span.to].map(|point| Some(point.revision.0)),
@@ -83,12 +83,6 @@ pub(crate) fn of(catalog: &Catalog) -> Vec<Range> {
         }
     }
     all
-}
-
-/// The time of a revision; within a segment of the change log, that of the segment's first.
-fn time_of(timeline: &Timeline, point: RevisionPoint) -> i64 {
-    let segment = timeline.tail.range(..=point.revision).next_back().map(|(_, piece)| piece.segment.first_at_ms);
-    point.at_ms.or(segment).unwrap_or(timeline.began_at_ms).0
 }
 
 impl Range {

@@ -48,7 +48,7 @@ pub use eyrie_repository::{
 pub mod archive {
     pub use eyrie_repository::archive::{
         blocks, cut_files, detour, differs_from_pin, installation, neighbors, open_tasks, pin, point_in_time,
-        point_objects, probe, relocation, running_backup, secrets, setup, state_file, traces, typed_time, undo_files,
+        point_objects, relocation, running_backup, secrets, setup, state_file, traces, typed_time, undo_files,
         zeroed_logs,
     };
 

@@ -33,6 +33,26 @@ fn every_proper_beginning_of_a_log_is_cut_off() {
 }
 
 #[test]
+fn a_log_whose_end_is_zeros_is_cut_off_wherever_the_zeros_begin() {
+    let parquet = [&b"PAR1"[..], &[7; 9000], b"PAR1"].concat();
+    let binlog = [vec![0xbc, 0xfa, 0xff, 0], encode_event(&[1; 80]), encode_event(&parquet)].concat();
+    for file in [parquet, binlog] {
+        for kept in 4..file.len() - 8 {
+            let zeroed = [&file[..kept], &vec![0; file.len() - kept]].concat();
+            assert_eq!(examine(DELETES, &zeroed), FileEnd::Cut, "{kept} of {} bytes", file.len());
+        }
+    }
+}
+
+#[test]
+fn an_index_file_that_is_empty_or_zeros_is_cut_off() {
+    for path in ["files/index_files/9/1/2/3/HNSW", "files/index_v1/1/2/3/9/1/HNSW"] {
+        assert_eq!([examine(path, b""), examine(path, &[0; 9000])], [FileEnd::Cut; 2], "{path}");
+        assert_eq!(examine(path, b"an index of a later release"), FileEnd::Unknown);
+    }
+}
+
+#[test]
 fn an_unknown_format_and_an_empty_lock_file_show_no_damage() {
     assert_eq!(examine(DELETES, b"VTXF of a later release"), FileEnd::Unknown);
     assert_eq!(examine("files/text_log/1/0/1/2/3/100/.lock", b""), FileEnd::Unknown);

@@ -2,17 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use async_recursion::async_recursion as boxed;
 use eyrie_archive::record::NamedPoint;
 use eyrie_archive::{Catalog, EndBound, PointInTime, Revision, Scope, Timeline, TimelineId, UnixMillis};
 use eyrie_milvus::wal::ReplayedShard;
 use serde::{Deserialize, Serialize};
 
 use crate::archive::point_in_time::format_at;
-use crate::config::Config;
 use crate::limits::{RECEIPT_READ_LIMIT, RESTORED_REVISION_JUMP};
 use crate::source::{DownloadedSnapshot, Source};
-use crate::{Archive, RequestedPoint, Result};
+use crate::{RequestedPoint, Result};
 
 /// The receipt's key. It is outside of Milvus's root path.
 pub const RECEIPT_KEY: &[u8] = b"__eyrie/restore-receipt";
@@ -45,50 +43,6 @@ pub struct ReplaySummary {
     pub channels: BTreeMap<String, Vec<ReplayedShard>>,
 }
 
-/// Whether Milvus was restored since the last backup.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum UnfollowedRestore {
-    /// Nothing shows a restore.
-    None,
-    /// The archive shows none, but it is a replica, or the store cannot be read.
-    Unknown,
-    /// The store or the archive shows one.
-    Found,
-    /// The archive shows one, but the store that responds is not its result.
-    BesideOtherStore,
-    /// Nothing shows a restore, but the store has an earlier revision than the archive: it has lost data.
-    StoreIsOlder,
-}
-
-/// Looks for a receipt in the source, and for a marker in the archive.
-#[boxed]
-pub async fn find_unfollowed_restore(config: &Config, archive: &Archive, catalog: &Catalog) -> UnfollowedRestore {
-    let line = catalog.current();
-    let summary = line.newest_revision().and_then(|newest| line.summary_at(newest));
-    let has_milvus = config.milvus.is_some() || summary.is_some_and(|known| known.summary.collections > 0);
-    let has_source = has_milvus && !config.source.endpoints.is_empty();
-    let response = if has_source { ask_source(config).await } else { None };
-    let has_receipt = response.as_ref().map(|(receipt, _)| receipt.as_ref().is_some_and(|one| one.is_new(catalog)));
-    let is_older = response.is_some_and(|(_, revision)| Some(revision) < line.newest_revision());
-
-    match (has_receipt, archive.has_restore_marker(catalog).await) {
-        (Some(true), _) | (None, true) => UnfollowedRestore::Found,
-        (Some(false), true) => UnfollowedRestore::BesideOtherStore,
-        (_, false) if is_older => UnfollowedRestore::StoreIsOlder,
-        // a replica gets no marker
-        (_, false) if catalog.replica().is_some() => UnfollowedRestore::Unknown,
-        (None, false) if has_source => UnfollowedRestore::Unknown,
-        (_, false) => UnfollowedRestore::None,
-    }
-}
-
-/// The source's receipt and revision. `None` if the source cannot be read in time.
-async fn ask_source(config: &Config) -> Option<(Option<RestoreReceipt>, Revision)> {
-    let settings = config.source().ok()?;
-    let source = tokio::time::timeout(RECEIPT_READ_LIMIT, Source::connect(&settings)).await.ok()?.ok()?;
-    tokio::time::timeout(RECEIPT_READ_LIMIT, RestoreReceipt::read_with_revision(&source)).await.ok()?.ok()
-}
-
 /// Whether the source shows in time that it has a receipt that [is new](RestoreReceipt::is_new).
 pub async fn has_new_receipt(source: &Source, catalog: &Catalog) -> bool {
     let read = tokio::time::timeout(RECEIPT_READ_LIMIT, RestoreReceipt::read(source)).await;
@@ -109,7 +63,11 @@ impl RestoreReceipt {
         Ok(Self::read_with_revision(source).await?.0)
     }
 
-    async fn read_with_revision(source: &Source) -> Result<(Option<Self>, Revision)> {
+    /// The same, with the source's revision.
+    ///
+    /// # Errors
+    /// The source can't be read.
+    pub async fn read_with_revision(source: &Source) -> Result<(Option<Self>, Revision)> {
         let mut pairs = Vec::new();
         let revision = source.pairs_now(RECEIPT_KEY, |pair| pairs.push(pair)).await?;
         let pair = pairs.iter().find(|pair| pair.key == RECEIPT_KEY);

@@ -174,3 +174,10 @@ pub(crate) const UNUSUAL_READ_LEN_MAX: u64 = 256 << 20;
 pub(crate) const NAMES_READ_LIMIT: Duration = Duration::from_secs(2);
 /// Quota in bytes of the store of a drill or an opened point in time: larger than any metadata of Milvus.
 pub const RESTORED_QUOTA: i64 = 16 << 30;
+
+/// A plan shows exact numbers of rows if the collections have no more rows than this, and are counted within this time.
+pub(crate) const PLAN_COUNTED_ROWS_MAX: u64 = 5_000_000;
+pub(crate) const PLAN_COUNT_LIMIT: std::time::Duration = std::time::Duration::from_secs(5);
+
+/// Milvus advances its clock in steps of 50 ms, so a clock that has stopped is at most a few steps before its saved limit.
+pub(crate) const STOPPED_CLOCK_MARGIN_MS: u64 = 250;

@@ -28,14 +28,39 @@ pub fn plural(count: u64, noun: &str) -> String {
     }
 }
 
-/// The line below a list of collections in which [`plural_range`] has given a range of rows.
+/// The line below a list of collections in which [`count_range`] has given no exact number of rows.
 pub const ROW_RANGES_NOTE: &str =
-    "  Some counts are ranges, because Milvus has yet to apply recent deletes and upserts.";
+    "  Some counts are not exact, because Milvus has yet to apply recent deletes and upserts.";
 
-/// A count that may be known only within a range, with its noun: `3 rows`, or `1 to 3 rows`.
+/// A count that may be known only within a range: `3`, `8 to 9`, or `at most 9` if the lower end would tell nothing.
+pub fn count_range(count: &std::ops::RangeInclusive<u64>, write: impl Fn(u64) -> String) -> String {
+    let (least, most) = (*count.start(), *count.end());
+    if least == most {
+        write(most)
+    } else if least < most.div_ceil(2) {
+        format!("at most {}", write(most))
+    } else {
+        format!("{} to {}", write(least), write(most))
+    }
+}
+
+/// A [`count_range`] with its noun: `3 rows`, or `8 to 9 rows`.
 pub fn plural_range(count: &std::ops::RangeInclusive<u64>, noun: &str) -> String {
-    let most = plural(*count.end(), noun);
-    if count.start() == count.end() { most } else { format!("{} to {most}", count.start()) }
+    let most = *count.end();
+    count_range(count, |number| if number == most { plural(most, noun) } else { number.to_string() })
+}
+
+/// The inserts and deletes that a restore lacks if it has all of them up to the time `until`. If its end is open, it may
+/// have later ones, too.
+pub fn describe_lost_writes(until: &str, is_end_open: bool) -> String {
+    if is_end_open {
+        format!(
+            "possibly the last inserts and deletes. Those up to {until} are restored, and later ones may be: Milvus's \
+             clock stops without etcd. Look for a row before you send it again"
+        )
+    } else {
+        format!("inserts and deletes after {until}")
+    }
 }
 
 /// Formats an error: `what` failed, what is `safe` (may be empty), and on a line of its own the `next` step for the

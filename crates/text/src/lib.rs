@@ -24,7 +24,10 @@ pub mod yaml;
 
 pub use command::{Advice, AdvicePart, ArchiveFlags, ProposedCommand, add_typed_flags, remove_typed_flags};
 pub use error::{Flaw, ReadError};
-pub use format::{ROW_RANGES_NOTE, byte_size, error_line, error_message, plural, plural_range, printable, shell_word};
+pub use format::{
+    ROW_RANGES_NOTE, byte_size, count_range, describe_lost_writes, error_line, error_message, plural, plural_range,
+    printable, shell_word,
+};
 pub use output::{safe_json, safe_text};
 pub use pem::{pem, read_pem};
 pub use read::{decode, read, read_lossy, read_within};

@@ -22,7 +22,7 @@ const STEPS: u32 = 90;
 type Course = (&'static str, &'static str);
 
 /// When each alert of the agent must fire.
-const AGENT: [(&str, &[Course]); 33] = [
+const AGENT: [(&str, &[Course]); 34] = [
     ("EyrieBackupAgentDown", &[("-eyrie_backup_up", "")]),
     ("EyrieBackupNotFollowing", &[("eyrie_backup_up", "0+0")]),
     ("EyrieBackupArchiveEmptied", &[("eyrie_backup_alarm{alarm=\"archive_emptied\"}", "1+0")]),
@@ -62,6 +62,7 @@ const AGENT: [(&str, &[Course]); 33] = [
     ("EyrieBackupDamaged", &[("eyrie_backup_damaged_files", "1+0")]),
     ("EyrieBackupJobFails", &[("eyrie_backup_job_runs_total{task=\"verify\",result=\"failed\"}", "0+1")]),
     ("EyrieBackupDrillFailed", &[("eyrie_backup_drill_ok", "0+0")]),
+    ("EyrieBackupNotRestorable", &[("eyrie_backup_answer{question=\"restore\",answer=\"yes\"}", "0+0")]),
     ("EyrieBackupNoticesLost", &[("eyrie_backup_notices_failed_total", "0+1")]),
 ];
 

@@ -1,8 +1,11 @@
 //! What a restore does with the queue that Milvus had, and the row log where that queue has dropped messages.
 
-use anyhow::{Result, ensure};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
 use eyrie_test_support::{assert_says, says};
 use eyrie_tests::small_milvus::GROWING;
+use serde_json::Value;
 
 use super::small_queue::SmallQueue;
 
@@ -153,6 +156,33 @@ fn writes_while_only_the_counter_of_the_clock_advances_are_restored() -> Result<
 
     let report = queue.milvus.backup_ok(&format!("restore {}", queue.targets("new")))?;
     ensure!(queue.read_writes("new-queue")? == writes, "{report}");
+    Ok(())
+}
+
+#[test]
+fn the_end_of_the_rows_is_open_only_if_the_clock_has_reached_its_saved_limit() -> Result<()> {
+    let mut queue = SmallQueue::start("")?;
+    queue.take_ok()?;
+    queue.tick()?;
+    queue.insert(1)?;
+    queue.take()?;
+    queue.lose_store()?;
+    let plan_rows = |queue: &SmallQueue| -> Result<Value> {
+        let plan = queue.milvus.backup_ok("restore --metadata-only --data-dir new --dry-run -w json")?;
+        let line = plan.lines().find(|line| line.contains("\"plan\"")).context("a plan")?;
+        Ok(serde_json::from_str::<Value>(line)?["plan"]["rows"].take())
+    };
+    let rows = plan_rows(&queue)?;
+    ensure!(rows["until_ms"].is_number() && rows["until_ms"] == rows["complete_until_ms"], "{rows}");
+
+    // Milvus goes on without its store, up to the time that it has saved there
+    std::thread::sleep(Duration::from_secs(3));
+    queue.write_to("rdb_data")?;
+    queue.insert(2)?;
+    queue.write_to("unused-queue")?;
+    let rows = plan_rows(&queue)?;
+    ensure!(rows["until_ms"].is_null() && rows["complete_until_ms"].is_number(), "{rows}");
+    assert_says!(queue.milvus.backup_ok("recover --yes")?, "end_is_open");
     Ok(())
 }
 

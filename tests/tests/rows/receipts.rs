@@ -47,9 +47,8 @@ fn check_knows_of_a_recovery_while_the_restored_store_is_down_or_another_one_run
     queue.take_ok()?;
     queue.lose_store()?;
     queue.milvus.backup_ok(&format!("restore {}", queue.targets("rehearsal")))?;
-    let checked = check(&queue, 0)?;
-    ensure!(checked.starts_with(&phrase!("verdict_archive_only")), "{checked}");
-    ensure!(queue.milvus.backup("check -w json")?.text.contains(r#""archive_only":true"#));
+    assert_says!(check(&queue, 2)?, "store_is_unreadable");
+    ensure!(queue.milvus.backup_ok("check --archive-only -w json")?.contains(r#""archive_only":true"#));
 
     queue.milvus.backup_ok("recover --yes --data-dir recovered")?;
     let checked = check(&queue, 1)?;
@@ -230,15 +229,12 @@ fn the_row_log_continues_in_a_queue_that_lost_its_end_and_the_lost_writes_are_na
     queue.tick()?;
     let later = queue.insert(7)?;
     queue.take_ok()?;
-    let checked = check(&queue, 0)?;
+    let checked = check(&queue, 1)?;
     assert_says!(checked, "writes_are_lost");
     assert_says!(checked, "exactly_inserts_in_collection", 5, "birds");
 
     let json = queue.milvus.backup("check -w json")?.text;
-    ensure!(
-        checked.starts_with(&phrase!("warning_label")) && json.contains(r#""lost_writes":["Milvus"#),
-        "{checked}{json}"
-    );
+    ensure!(json.contains(r#""lost_writes":["Milvus"#), "{json}");
 
     let (_, cure) = checked.split_once("backup recover ").context("a cure")?;
     let point = cure.split([' ', '`']).take(4).collect::<Vec<_>>().join(" ");
@@ -280,7 +276,7 @@ fn the_writes_of_an_emptied_queue_are_named_although_the_checkpoint_has_passed_t
     move_to(&mut queue, "empty")?;
     queue.save_checkpoint()?;
     queue.take_ok()?;
-    let checked = check(&queue, 0)?;
+    let checked = check(&queue, 1)?;
     assert_says!(checked, "writes_are_lost");
     assert_says!(checked, "exactly_inserts", 5);
     Ok(())
@@ -356,9 +352,9 @@ fn deletes_that_the_checkpoint_has_passed_are_named_if_a_deltalog_would_show_the
         move_to(&mut queue, "empty")?;
         queue.save_checkpoint()?;
         queue.take_ok()?;
-        let checked = check(&queue, 0)?;
-        ensure!(says!(checked, "delete_is_counted", 1) == (is_streaming && !is_flushed), "{checked}");
-        ensure!(!checked.starts_with(&phrase!("verdict_only_ok")), "{checked}");
+        let is_known_loss = is_streaming && !is_flushed;
+        let checked = check(&queue, if is_known_loss { 1 } else { 2 })?;
+        ensure!(says!(checked, "delete_is_counted", 1) == is_known_loss, "{checked}");
     }
     Ok(())
 }

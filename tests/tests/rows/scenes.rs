@@ -31,7 +31,7 @@ fn a_restore_has_the_writes_up_to_its_time_and_no_later_ones() -> Result<()> {
     ensure!(queue.read_writes("before-queue")? == [insert.as_str()]);
     let report = queue.milvus.backup_ok(&format!("restore {}", queue.targets("latest")))?;
     ensure!(queue.read_writes("latest-queue")? == [insert, delete]);
-    assert_says!(report, "row_range_of_collection", "birds", "10,000", "50,000");
+    assert_says!(report, "row_range_of_collection", "birds", "50,000");
     Ok(())
 }
 
@@ -210,7 +210,10 @@ fn messages_that_were_dropped_unread_are_a_gap_until_milvus_has_flushed() -> Res
     let insert = queue.insert(2)?;
     queue.take_ok()?;
     let checked = check(&queue)?;
-    ensure!(checked["ok"] == true && checked["queue_loss"]["after_ms"].is_number(), "{checked}");
+    ensure!(checked["answers"]["restore"] == "yes" && checked["answers"]["milvus"] == "unknown", "{checked}");
+    ensure!(checked["ok"] == false && checked["queue_loss"]["after_ms"].is_number(), "{checked}");
+    queue.milvus.backup_ok("acknowledge")?;
+    ensure!(check(&queue)?["ok"] == true);
     queue.milvus.backup_ok(&format!("restore {}", queue.targets("new")))?;
     ensure!(queue.read_writes("new-queue")? == [insert]);
     let list = queue.milvus.backup_ok("list")?;

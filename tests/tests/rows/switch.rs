@@ -128,7 +128,8 @@ fn checkpoints_in_another_queue_without_an_announcement_are_a_gap() -> Result<()
     scene.put_revisions(3, &[])?;
     scene.machine.try_run("eyrie backup take --config eyrie.yaml")?;
 
-    let report = scene.backup("check")?;
+    let (is_ok, report) = scene.machine.try_run("eyrie backup check --config eyrie.yaml")?;
+    ensure!(!is_ok, "{report}");
     assert_says!(report, "queue_lost_messages");
     ensure!(list_inserts(&scene.plan("")?["rows"]) == [40, 7]);
     Ok(())
@@ -226,6 +227,7 @@ impl Scene {
     }
 
     fn check_without_warning(&self) -> Result<()> {
+        self.backup("acknowledge --shared-place")?;
         let report = self.backup("check --max-row-age 1m")?;
         ensure!(!says!(report, "warning_prefix"), "{report}");
         Ok(())

@@ -104,7 +104,7 @@ fn a_failed_drill_fails_the_check_until_one_succeeds() -> Result<()> {
     ensure!(checked.code == 1, "{}", checked.text);
     assert_says!(checked.text, "drill_failed");
 
-    milvus.backup_ok("drill")?;
+    milvus.backup_ok("drill --command true")?;
     milvus.backup_ok("check").map(drop)
 }
 

@@ -1,15 +1,18 @@
 //! What alarms follow from.
 
+use eyrie_archive::assessment::{DamagedFiles, Evidence, Finding, Limits, StoreFault};
 use eyrie_archive::catalog::Past;
 use eyrie_archive::record::Drilled;
-use eyrie_archive::{
-    Catalog, Cause, MissingData, Protection, Reading, RevisionPoint, RevisionRange, UnixMillis, Verdict, names,
-};
+use eyrie_archive::{Catalog, Cause, MissingData, Protection, Reading, RevisionPoint, RevisionRange, UnixMillis};
 use eyrie_capture::flush::Trouble;
+use eyrie_repository::wording::duration;
 
 use super::ReplicaFacts;
 use crate::job_history::JobState;
 use crate::jobs::Job;
+
+/// A source may be unreachable this long without an alarm: an election or a restart takes less.
+pub(super) const SILENCE_MAX_MS: u64 = 10_000;
 
 /// Everything that is known at one time. Durations are measured by a clock that cannot be set.
 #[derive(Debug, Clone, Default)]
@@ -17,8 +20,8 @@ pub(crate) struct Facts {
     pub now: UnixMillis,
     /// `agent.healthy-lag-secs`.
     pub lag_limit_ms: u64,
-    /// `retention.keep-before-loss` is off.
-    pub is_loss_accepted: bool,
+    /// The limits of the assessment.
+    pub limits: Limits,
     /// `retention.tail`.
     pub tail_kept_ms: u64,
 
@@ -48,9 +51,10 @@ pub(crate) struct Facts {
     pub is_archive_checked: bool,
     /// The last catalog that could be read.
     pub archive: Option<ArchiveSummary>,
-    pub archive_failure: Option<ArchiveFailure>,
-    /// The greatest damage that the catalog or a check reports.
-    pub damage: Option<Damage>,
+    /// Why the archive cannot be read now.
+    pub archive_failure: Option<Finding>,
+    /// What the agent's own lookups and verifications have found, and the catalog may not have.
+    pub damage: Vec<DamagedFiles>,
     /// When the verification after the last recorded one was due.
     pub verification_due: Option<UnixMillis>,
 
@@ -83,36 +87,16 @@ pub(crate) enum Phase {
 /// What alarms need of a catalog.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ArchiveSummary {
-    pub protection: Option<Protection>,
+    pub evidence: Evidence,
     pub written_at: UnixMillis,
     /// The last verification, or the creation of the archive.
     pub verified_at: UnixMillis,
-    pub damage: Option<Damage>,
     /// The times that damaged files have cost, as text.
     pub damaged_times: Vec<String>,
     pub last_drill: Option<Past<Drilled>>,
     pub drill_succeeded_at: Option<UnixMillis>,
     pub has_milvus: bool,
     pub archives_objects: bool,
-}
-
-/// Why the archive can't be read.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum ArchiveFailure {
-    /// Its catalog is gone.
-    Emptied(String),
-    /// Its storage failed, or does not respond.
-    Unreachable(String),
-}
-
-/// Damaged or missing files of the archive.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Damage {
-    /// It may affect the newest point in time, the catalog or the object index. Such damage sorts as the greatest.
-    pub is_urgent: bool,
-    pub files: u64,
-    /// One of them, and what is wrong with it.
-    pub example: String,
 }
 
 /// The result of the checks of `eyrie doctor` on the source.
@@ -163,57 +147,79 @@ pub(crate) struct WaitingJob {
     pub period_ms: u64,
 }
 
-impl ArchiveSummary {
-    pub(crate) fn of(reading: &Reading) -> Self {
-        let catalog = &reading.catalog;
-        let timeline = catalog.current();
+impl Facts {
+    /// The evidence of an agent: the stored catalog, its own checks, and the writer's lead on the last reading.
+    pub(super) fn to_evidence(&self) -> Evidence {
+        let is_emptied = matches!(self.archive_failure, Some(Finding::ArchiveEmptied(_)));
+        let mut findings: Vec<Finding> = self.archive_failure.iter().cloned().collect();
+        if !self.is_archive_checked {
+            findings.push(Finding::ArchiveUnreadable("it has not been read yet".into()));
+        }
+        findings.extend(self.archive.iter().flat_map(|archive| archive.evidence.findings.clone()));
+        findings.extend(self.damage.iter().cloned().map(Finding::FilesDamaged));
+        findings.extend(self.milvus_move.clone().map(Finding::MilvusMoved));
+        findings.extend(self.find_silence().map(|silence| Finding::Store(StoreFault::Unreadable(silence))));
 
-        let files = (catalog.damaged().count() + reading.damage.len()) as u64;
-        let example = catalog.damaged().next().map(|(path, what)| format!("{path}: {what}"));
-        let example = example.unwrap_or_else(|| "a record of the catalog".into());
+        let of_cluster = self.source.iter().flat_map(|report| &report.findings);
+        findings.extend(of_cluster.map(|finding| Finding::Store(StoreFault::Unhealthy(finding.describe()))));
+        // without a schedule, no later check would close the finding
+        let of_bucket =
+            self.jobs.iter().filter(|job| job.is_scheduled).filter_map(|job| job.last.bucket_damage.as_ref());
+        findings.extend(
+            of_bucket.map(|damage| Finding::BucketDamaged(format!("Milvus's bucket is damaged: {}", damage.sentence))),
+        );
+        findings.extend(self.replicas.iter().flat_map(|replica| replica.list_findings(self)));
 
-        let protection = catalog.protection();
-        let is_data = |path: &str| {
-            [names::FULL, names::TAIL, names::ROWS, names::OBJECTS].iter().any(|data| path.starts_with(data))
-        };
-        let is_urgent = !reading.damage.is_empty()
-            || !catalog.damaged().all(|(path, _)| is_data(path.as_str()))
-            || protection.newest.as_ref().and_then(Damage::of_point).is_some();
+        Evidence {
+            protection: if is_emptied { None } else { self.protection.clone() },
+            findings,
+            lag_ms: (self.phase == Phase::Running).then_some(self.lag_ms),
+        }
+    }
 
-        let roots = timeline.newest_full().and_then(|full| full.taken.milvus_roots.as_ref());
-        let summary = timeline.newest_revision().and_then(|revision| timeline.summary_at(revision));
-        let has_milvus = roots.is_some_and(|roots| !roots.is_empty())
-            || summary
-                .map_or(timeline.source.objects && catalog.totals().objects > 0, |known| known.summary.collections > 0);
-
-        Self {
-            protection: Some(protection),
-            written_at: catalog.head_at_ms(),
-            verified_at: catalog.verifications().last().map_or(catalog.opened_at_ms(), |last| last.at_ms),
-            damage: (files > 0).then_some(Damage { is_urgent, files, example }),
-            damaged_times: if files > 0 { damaged_times(catalog) } else { Vec::new() },
-            last_drill: catalog.drills().last().cloned(),
-            drill_succeeded_at: catalog.drills().iter().rfind(|drill| drill.what.ok).map(|drill| drill.at_ms),
-            has_milvus,
-            archives_objects: timeline.source.objects,
+    /// A sentence on a source that does not respond, once that has lasted longer than an election or a restart.
+    fn find_silence(&self) -> Option<String> {
+        let is_unreachable = self.source.as_ref().is_some_and(|report| report.unreachable.is_some());
+        match (self.phase, self.silence_ms) {
+            (Phase::Running, None) => Some("it has not responded yet".into()),
+            (Phase::Running, Some(silence_ms)) => {
+                let is_long = silence_ms >= SILENCE_MAX_MS;
+                let is_known = self.is_disconnected && (is_long || self.lag_ms > self.lag_limit_ms);
+                (is_known || is_unreachable && is_long)
+                    .then(|| format!("it has not responded for {}", duration(silence_ms)))
+            }
+            _ => is_unreachable.then(|| "it does not respond".into()),
         }
     }
 }
 
-impl Damage {
-    /// The damage that makes a point in time incomplete.
-    pub(super) fn of_point(point: &Verdict) -> Option<Self> {
-        let example = match (&point.lost, &point.lacks) {
-            (Some(cause @ Cause::Damaged { .. }), _) => cause.to_string(),
-            (_, Some(lack)) if is_damage(lack) => lack.to_string(),
-            _ => return None,
-        };
-        Some(Self { is_urgent: true, files: 1, example })
+impl CriticalFinding {
+    /// A sentence without a full stop.
+    pub(super) fn describe(&self) -> String {
+        format!("The source has a critical problem. {}: {}", self.about, self.what)
     }
 }
 
-fn is_damage(lack: &MissingData) -> bool {
-    matches!(lack, MissingData::DamagedObjects { .. } | MissingData::DamagedIndex { .. })
+impl ArchiveSummary {
+    pub(crate) fn of(reading: &Reading) -> Self {
+        let catalog = &reading.catalog;
+        let has_damage = catalog.damaged().next().is_some();
+        Self {
+            evidence: Evidence::of(reading),
+            written_at: catalog.head_at_ms(),
+            verified_at: catalog.verifications().last().map_or(catalog.opened_at_ms(), |last| last.at_ms),
+            damaged_times: if has_damage { damaged_times(catalog) } else { Vec::new() },
+            last_drill: catalog.drills().last().cloned(),
+            drill_succeeded_at: catalog.drills().iter().rfind(|drill| drill.what.ok).map(|drill| drill.at_ms),
+            has_milvus: catalog.has_milvus(),
+            archives_objects: catalog.current().source.objects,
+        }
+    }
+
+    /// Whether the stored catalog is damaged. What the writer has in memory then says nothing about a restore.
+    pub(crate) fn has_damaged_catalog(&self) -> bool {
+        self.evidence.findings.iter().any(|finding| matches!(finding, Finding::CatalogDamaged(_)))
+    }
 }
 
 /// The ranges that can't be restored completely because of damage, each with the times that enclose it.
@@ -230,7 +236,7 @@ fn damaged_times(catalog: &Catalog) -> Vec<String> {
 
         for (index, stretch) in line.stretches.iter().enumerate() {
             let (from, to) = match stretch {
-                RevisionRange::Span(span) if span.lacks.as_ref().is_some_and(is_damage) => {
+                RevisionRange::Span(span) if span.lacks.as_ref().is_some_and(MissingData::is_damage) => {
                     (span.from.revision, Some(span.to.revision))
                 }
                 RevisionRange::Break(lost) if matches!(lost.cause, Cause::Damaged { .. }) => (lost.from, lost.to),

@@ -1,14 +1,15 @@
-//! Alarms: what is wrong with the backup now. No I/O.
+//! Alarms: the open findings of the assessment, and what is wrong with the agent's own work. No I/O.
 //!
 //! ```text
-//! Facts ─▶ Health::of ─▶ the console's banner, /healthz, /status, /metrics
-//!                     └▶ NoticeTracker ─▶ one notice when an alarm begins, and one when it ends
+//! Facts ─▶ assess ─▶ Health::of ─▶ the console's banner, /healthz, /status, /metrics
+//!                               └▶ NoticeTracker ─▶ one notice when an alarm begins, and one when it ends
 //! ```
 
 mod facts;
-mod problems;
+mod health;
+mod of_agent;
+mod of_findings;
 mod replicas;
-mod rules;
 #[cfg(test)]
 mod tests;
 mod tracker;
@@ -17,12 +18,12 @@ mod wording;
 use std::borrow::Cow;
 
 use eyrie_archive::Protection;
+use eyrie_archive::assessment::{Answers, Assessment};
 use serde::{Deserialize, Serialize};
 use strum::{IntoStaticStr, VariantArray};
 
-pub(crate) use self::facts::{ArchiveFailure, ArchiveSummary, Damage, Facts, JobFacts, JobQueue, Phase, WaitingJob};
+pub(crate) use self::facts::{ArchiveSummary, Facts, JobFacts, JobQueue, Phase, WaitingJob};
 pub use self::facts::{CriticalFinding, SourceReport};
-pub use self::problems::{CheckLimits, MOVED_ADVICE, Problem, UNNAMED_ADVICE, WrongRows, WrongSegments, find_problems};
 pub use self::replicas::ReplicaStatus;
 pub(crate) use self::replicas::{ReplicaFacts, ReplicaFailure};
 pub(crate) use self::tracker::NoticeTracker;
@@ -33,9 +34,18 @@ use crate::notify::Severity;
 /// The state of the backup at one time.
 #[derive(Debug, Clone, Serialize)]
 pub struct Health {
-    /// Whether no alarm is critical, and the agent, if there is one, is the archive's writer.
+    /// Whether the newest point in time can be restored, no alarm is critical, and the agent, if there is one, is the
+    /// archive's writer.
     #[serde(rename = "healthy")]
     pub is_healthy: bool,
+    /// The answers of the assessment.
+    pub answers: Answers,
+    /// The assessment.
+    #[serde(skip)]
+    pub assessment: Assessment,
+    /// The number of the archive's files that are known to be damaged.
+    #[serde(skip)]
+    pub(crate) damaged_files: u64,
     /// The alarms, the worst first.
     pub alarms: Vec<Alarm>,
     /// The period of inserts and deletes that a restore would lose; `None` if that is not known, or if no rows can be
@@ -124,8 +134,10 @@ pub enum AlarmKind {
     NeverBackedUp,
     /// The newest restorable point in time is too old.
     Behind,
-    /// The last drill failed.
+    /// A drill of the newest point in time has failed.
     DrillFailed,
+    /// The newest point in time needs a private key that the archive does not name.
+    KeyUnknown,
     /// `eyrie doctor` has a critical finding.
     ClusterCritical,
     /// Scheduled jobs do not start or end.
@@ -134,11 +146,13 @@ pub enum AlarmKind {
     JobFailed,
     /// Milvus's queue has lost unflushed writes.
     WritesLost,
+    /// Milvus's queue has lost messages that the backup had not read.
+    QueueGap,
     /// Milvus is not known to have the writes that its restore has replayed.
     RestoreUnverified,
     /// Most collections were dropped at the source.
     SourceLostData,
-    /// Damaged files affect only earlier points in time.
+    /// Damaged files, or a failed drill, affect only earlier points in time.
     HistoryDamaged,
     /// Milvus's rows are not archived.
     MetadataOnly,
@@ -193,6 +207,7 @@ impl AlarmKind {
             Self::NeverBackedUp => ("never-backed-up", Critical, "A point in time can be restored now."),
             Self::Behind => ("backup-behind", Critical, "The backup is no longer behind."),
             Self::DrillFailed => ("drill-failed", Critical, "A drill (test restore) has succeeded."),
+            Self::KeyUnknown => ("key-unknown", Critical, "A drill has shown that all private keys are there."),
             Self::ClusterCritical => ("cluster-critical", Critical, "This finding about the source no longer applies."),
             Self::JobsLate => ("jobs-late", Critical, "Scheduled jobs run again."),
             Self::JobFailed => ("job-failed", Warning, "The job no longer fails."),
@@ -214,11 +229,27 @@ impl AlarmKind {
             Self::ReplicaBehind => ("replica-behind", Warning, "The replica is up to date again."),
             Self::ReplicaDamaged => ("replica-damaged", Warning, "The replica has no known damage any more."),
             Self::ReplicaJobFailed => ("replica-job-failed", Warning, "The jobs of the replica no longer fail."),
-            Self::MetadataOnly | Self::LogicalIncomplete | Self::Unverified => return None,
+            Self::MetadataOnly | Self::LogicalIncomplete | Self::Unverified | Self::QueueGap => return None,
         };
         let end_event =
             if matches!(self, Self::JobFailed | Self::DrillFailed) { "job-recovered" } else { "alarm-ended" };
         Some(NoticeTexts { event, severity, end_event, resolution })
+    }
+
+    /// Whether it is about the agent's own work, and so follows from no finding.
+    pub fn is_about_agent(self) -> bool {
+        matches!(
+            self,
+            Self::Stopped
+                | Self::JobsLate
+                | Self::JobFailed
+                | Self::MetadataOnly
+                | Self::FlushFailed
+                | Self::RowsBehind
+                | Self::ReplicaJobFailed
+                | Self::LogicalIncomplete
+                | Self::Unverified
+        )
     }
 
     /// Whether nothing is archived while it lasts.

@@ -1,7 +1,8 @@
-//! The status of the replicas, and their alarms.
+//! The status of the replicas, their findings and their alarms.
 
 use std::collections::BTreeMap;
 
+use eyrie_archive::assessment::{Finding, ReplicaFault};
 use eyrie_archive::{Catalog, Protection, Revision, UnixMillis};
 use eyrie_repository::config::ReplicaSection;
 use eyrie_repository::wording::{duration, plural};
@@ -116,47 +117,68 @@ impl ReplicaFacts {
             damaged_files: self.damaged_files,
             copied_bytes: self.copied_bytes,
             failure: self.failure.as_ref().map(|failure| super::wording::one_line(&failure.text)),
-            has_alarm: !self.alarms(facts).is_empty(),
+            has_alarm: facts.keeps_replicas() && !(self.list_findings(facts).is_empty() && self.failed_jobs.is_empty()),
         }
     }
 
-    /// None in a process that does not keep the replicas.
-    pub(super) fn alarms(&self, facts: &Facts) -> Vec<Alarm> {
-        if matches!(facts.phase, Phase::Standby | Phase::Absent) {
-            return Vec::new();
+    pub(super) fn list_findings(&self, facts: &Facts) -> Vec<Finding> {
+        if !facts.keeps_replicas() {
+            let fault = ReplicaFault::Unreadable("this process does not copy to it".into());
+            return vec![Finding::Replica { name: self.name.clone(), fault }];
         }
-        let alarms =
-            [self.behind(facts), self.damaged().or_else(|| self.incomplete()), self.job_failed()].into_iter().flatten();
-        alarms.map(|alarm| Alarm { subject: self.name.clone().into(), ..alarm }).collect()
-    }
-
-    fn behind(&self, facts: &Facts) -> Option<Alarm> {
-        let name = &self.name;
         let is_overdue =
             self.behind_ms > self.max_lag_ms || self.failure.as_ref().is_some_and(|known| known.is_lasting);
-        let sentence = match (self.copied_steady_ms, self.protection.as_ref()) {
-            (None, _) => format!("The replica {name} has not been brought up to date since the agent started."),
-            _ if !is_overdue => return None,
-            (_, protection) => {
-                let loss = match protection.and_then(|known| known.metadata_rpo_ms(facts.now)) {
-                    Some(rpo_ms) => format!("would lose at least the last {}", duration(rpo_ms)),
-                    None => "cannot recover the current timeline".into(),
-                };
-                format!(
-                    "The replica {name} is {} behind the archive. A restore from the replica {loss}.",
-                    duration(self.behind_ms)
-                )
-            }
+        let delay = match self.copied_steady_ms {
+            _ if is_overdue => Some(ReplicaFault::Behind(Some(self.behind_ms))),
+            None => Some(ReplicaFault::Unreadable("the agent has not copied to it yet".into())),
+            Some(_) => None,
+        };
+        let damage = self.find_damage().or(self.lacking.first()).cloned().map(ReplicaFault::Damaged);
+        delay.into_iter().chain(damage).map(|fault| Finding::Replica { name: self.name.clone(), fault }).collect()
+    }
+
+    /// The alarm of one of those findings.
+    pub(super) fn raise(&self, fault: &ReplicaFault, facts: &Facts) -> Alarm {
+        let alarm = match fault {
+            ReplicaFault::Unreadable(_) => Alarm { is_expected: true, ..self.behind(facts) },
+            ReplicaFault::Behind(_) => self.behind(facts),
+            ReplicaFault::Damaged(first) if self.find_damage().is_some() => self.damaged(first),
+            ReplicaFault::Damaged(first) => self.incomplete(first),
+        };
+        Alarm { subject: self.name.clone().into(), ..alarm }
+    }
+
+    pub(super) fn job_failed(&self, facts: &Facts) -> Option<Alarm> {
+        let (job, why) = self.failed_jobs.first_key_value().filter(|_| facts.keeps_replicas())?;
+        let sentence = format!("The job {} failed on the replica {}, and will be retried.", job.name(), self.name);
+        let alarm = Alarm::new(AlarmKind::ReplicaJobFailed, sentence, format!("Cause: {why}"));
+        Some(Alarm { subject: self.name.clone().into(), ..alarm })
+    }
+
+    fn find_damage(&self) -> Option<&String> {
+        self.unrecorded_damage.as_ref().or(self.first_damage.as_ref())
+    }
+
+    fn behind(&self, facts: &Facts) -> Alarm {
+        let name = &self.name;
+        let sentence = if self.copied_steady_ms.is_none() {
+            format!("The replica {name} has not been brought up to date since the agent started.")
+        } else {
+            let loss = match self.protection.as_ref().and_then(|known| known.metadata_rpo_ms(facts.now)) {
+                Some(rpo_ms) => format!("would lose at least the last {}", duration(rpo_ms)),
+                None => "cannot recover the current timeline".into(),
+            };
+            let behind = duration(self.behind_ms);
+            format!("The replica {name} is {behind} behind the archive. A restore from the replica {loss}.")
         };
         let advice = match &self.failure {
             Some(failure) => format!("Cause: {}", failure.text),
             None => "A copy is running. If this alarm continues, check the speed of the replica's bucket.".into(),
         };
-        Some(Alarm { is_expected: !is_overdue, ..Alarm::new(AlarmKind::ReplicaBehind, sentence, advice) })
+        Alarm::new(AlarmKind::ReplicaBehind, sentence, advice)
     }
 
-    fn damaged(&self) -> Option<Alarm> {
-        let first = self.unrecorded_damage.as_ref().or(self.first_damage.as_ref())?;
+    fn damaged(&self, first: &str) -> Alarm {
         let name = &self.name;
         let sentence = format!("The replica {name} is damaged ({}).", plural(self.damaged_files.max(1), "file"));
         let advice = format!(
@@ -164,11 +186,10 @@ impl ReplicaFacts {
              affected, run `{verify}` with `--replica {name}`.",
             verify = command!("verify")
         );
-        Some(Alarm::new(AlarmKind::ReplicaDamaged, sentence, advice))
+        Alarm::new(AlarmKind::ReplicaDamaged, sentence, advice)
     }
 
-    fn incomplete(&self) -> Option<Alarm> {
-        let first = self.lacking.first()?;
+    fn incomplete(&self, first: &str) -> Alarm {
         let name = &self.name;
         let sentence =
             format!("The replica {name} is missing data, so some points in time cannot be restored from it.");
@@ -179,12 +200,13 @@ impl ReplicaFacts {
             verify = command!("verify --read-data --repair"),
             list = command!("list")
         );
-        Some(Alarm::new(AlarmKind::ReplicaDamaged, sentence, advice))
+        Alarm::new(AlarmKind::ReplicaDamaged, sentence, advice)
     }
+}
 
-    fn job_failed(&self) -> Option<Alarm> {
-        let (job, why) = self.failed_jobs.first_key_value()?;
-        let sentence = format!("The job {} failed on the replica {}, and will be retried.", job.name(), self.name);
-        Some(Alarm::new(AlarmKind::ReplicaJobFailed, sentence, format!("Cause: {why}")))
+impl Facts {
+    /// Only the process that copies to the replicas has their alarms.
+    pub(super) fn keeps_replicas(&self) -> bool {
+        !matches!(self.phase, Phase::Standby | Phase::Absent)
     }
 }

@@ -1,3 +1,6 @@
+use eyrie_archive::assessment::{Answer, DamagedFiles, EvidenceDepth, Finding, Judge, Limits};
+use eyrie_archive::catalog::Past;
+use eyrie_archive::default_restore::DefaultRestore;
 use eyrie_archive::record::{CheckState, CheckedWrites, Collection, Unflushed, WriteCheck};
 use eyrie_archive::rows::{RowGap, RowProtection};
 use eyrie_archive::{
@@ -25,6 +28,8 @@ fn healthy() -> Facts {
         rows: None,
     };
     let protection = Protection {
+        head: Seq(9),
+        default_restore: DefaultRestore::Revision(complete.revision),
         newest: Some(complete.clone()),
         restorable: Some(complete),
         metadata_until_ms: Some(NOW),
@@ -59,6 +64,12 @@ fn healthy() -> Facts {
 fn with_protection(change: impl FnOnce(&mut Protection)) -> Facts {
     let mut facts = healthy();
     change(facts.protection.as_mut().unwrap());
+    facts
+}
+
+fn with_recorded(finding: Finding) -> Facts {
+    let mut facts = healthy();
+    facts.archive.as_mut().unwrap().evidence.findings.push(finding);
     facts
 }
 
@@ -111,14 +122,20 @@ fn with_replica(change: impl FnOnce(&mut ReplicaFacts)) -> Facts {
 
 fn cause_of(kind: AlarmKind) -> Facts {
     match kind {
-        AlarmKind::ArchiveEmptied => Facts { archive_failure: Some(ArchiveFailure::Emptied("x".into())), ..healthy() },
+        AlarmKind::ArchiveEmptied => Facts { archive_failure: Some(Finding::ArchiveEmptied("x".into())), ..healthy() },
         AlarmKind::MilvusMoved => Facts { milvus_move: Some("x".into()), ..healthy() },
         AlarmKind::ArchiveUnreachable => {
-            Facts { archive_failure: Some(ArchiveFailure::Unreachable("x".into())), ..healthy() }
+            Facts { archive_failure: Some(Finding::ArchiveUnreadable("x".into())), ..healthy() }
         }
         AlarmKind::Damaged | AlarmKind::HistoryDamaged => {
-            let damage = Damage { is_urgent: kind == AlarmKind::Damaged, files: 1, example: "full/1".into() };
-            Facts { damage: Some(damage), ..healthy() }
+            let damage = DamagedFiles {
+                affects_newest: kind == AlarmKind::Damaged,
+                count: 1,
+                example: "full/1".into(),
+                depth: EvidenceDepth::Verification,
+                is_frozen: false,
+            };
+            Facts { damage: vec![damage], ..healthy() }
         }
         AlarmKind::ObjectsMissing => with_protection(|known| {
             let newest = known.newest.as_mut().unwrap();
@@ -156,7 +173,18 @@ fn cause_of(kind: AlarmKind) -> Facts {
         }),
         AlarmKind::NeverBackedUp => Facts { protection: None, ..healthy() },
         AlarmKind::Behind => Facts { lag_ms: 2 * MINUTE + 1, ..healthy() },
-        AlarmKind::DrillFailed => with_job(Job::Drill, JobResult::Failed, false),
+        AlarmKind::DrillFailed => {
+            let drill = r#"{"full": 2, "revision": 7, "ok": false, "rpo_ms": 0, "rto_ms": 0, "detail": "x"}"#;
+            with_recorded(Finding::DrillFailed(Past {
+                seq: Seq(9),
+                at_ms: NOW,
+                what: serde_json::from_str(drill).unwrap(),
+            }))
+        }
+        AlarmKind::KeyUnknown => with_recorded(Finding::KeyUnknown),
+        AlarmKind::QueueGap => {
+            with_recorded(Finding::QueueGap { after_ms: NOW, continued_ms: None, cause: "x".into() })
+        }
         AlarmKind::ClusterCritical => with_finding(),
         AlarmKind::JobsLate => with_waiting_job(61 * MINUTE, 61 * MINUTE),
         AlarmKind::JobFailed => with_job(Job::Expire, JobResult::Failed, true),
@@ -194,11 +222,26 @@ fn each_cause_raises_its_alarm_alone_with_one_notice_at_each_end() {
     for &kind in AlarmKind::VARIANTS {
         let facts = cause_of(kind);
         assert_eq!(kinds(&facts), [kind]);
-        assert_eq!(Health::of(&facts).is_healthy, kind.level() == Level::Warning, "{kind:?}");
+        let Health { is_healthy, answers, assessment, .. } = Health::of(&facts);
+        assert_eq!(is_healthy, kind.level() == Level::Warning && answers.restore == Answer::Yes, "{kind:?}");
+        assert_eq!(assessment.answer_for(Judge::Status) == Answer::Yes, kind.is_about_agent(), "{kind:?}");
 
         let sent = events(&mut NoticeTracker::default(), &[(healthy(), 9), (facts, 60), (healthy(), 60)]);
         let expected = kind.notices().map(|texts| vec![texts.event, texts.end_event]).unwrap_or_default();
         assert_eq!(sent, expected, "{kind:?}");
+    }
+}
+
+#[test]
+fn the_health_check_fails_while_the_queue_is_not_archived() {
+    assert!(!Health::of(&cause_of(AlarmKind::QueueNotArchived)).is_healthy);
+}
+
+#[test]
+fn damage_of_the_archive_says_nothing_about_milvus() {
+    use AlarmKind::*;
+    for kind in [ArchiveEmptied, ArchiveUnreachable, Damaged, HistoryDamaged, ReplicaDamaged, DrillFailed, KeyUnknown] {
+        assert_eq!(Health::of(&cause_of(kind)).answers.milvus, Answer::Yes, "{kind:?}");
     }
 }
 
@@ -212,7 +255,7 @@ fn a_verification_of_days_raises_no_alarm_while_it_makes_progress() {
 
 #[test]
 fn normal_delays_raise_no_alarm() {
-    let accepted_loss = Facts { is_loss_accepted: true, ..with_loss() };
+    let accepted_loss = Facts { limits: Limits { accepts_loss: true, ..Limits::default() }, ..with_loss() };
     let behind_a_busy_job = with_waiting_job(300 * MINUTE, 1000);
     for facts in [healthy(), with_dead_source(9000), with_unflushed(10 * MINUTE), behind_a_busy_job, accepted_loss] {
         assert_eq!(kinds(&facts), [], "{facts:?}");

@@ -1,8 +1,8 @@
 //! Decides which notices to send: one when an alarm begins, and one when it ends.
 
+use eyrie_archive::assessment::Finding;
 use serde::{Deserialize, Serialize};
 
-use super::problems::incomplete_point;
 use super::{Alarm, AlarmKind, Health};
 use crate::notify::Severity;
 
@@ -100,7 +100,7 @@ impl OpenAlarm {
 /// Whether an alarm about the newest point in time is absent only because another one describes that point now.
 fn is_replaced(kind: AlarmKind, health: &Health) -> bool {
     let is_incomplete =
-        health.protection.as_ref().is_none_or(|known| known.newest.is_none() || incomplete_point(known).is_some());
+        health.assessment.findings.iter().any(|finding| matches!(finding, Finding::NewestIncomplete(_)));
     let is_of_newest = matches!(kind, AlarmKind::ObjectsMissing | AlarmKind::NeverBackedUp | AlarmKind::Behind);
     let is_worse =
         kind == AlarmKind::HistoryDamaged && health.alarms.iter().any(|alarm| alarm.kind == AlarmKind::Damaged);

@@ -1,278 +1,343 @@
-//! What the archive alone shows to be wrong with a backup. `check` fails for each of these, and the agent's alarms begin
-//! from the same conditions.
+//! The sentence and the next step of each finding.
 
-use std::fmt;
-
-use eyrie_archive::catalog::Past;
-use eyrie_archive::record::{CheckState, Drilled, SegmentFault, SegmentFaultKind, WriteCheck};
-use eyrie_archive::{Completeness, Period, Protection, Reading, Revision, SourceLoss, TimelineId, UnixMillis, Verdict};
-use eyrie_repository::archive::probe::UnusableFiles;
-use eyrie_repository::config::Config;
+use eyrie_archive::assessment::{DamagedFiles, EvidenceDepth, Finding, ReplicaFault, StoreFault};
+use eyrie_archive::record::{DrillCheck, Drilled, SegmentFault, SegmentFaultKind};
+use eyrie_archive::{MissingData, Revision, TimelineId, Verdict};
+use eyrie_milvus::object::is_of_snapshot;
+use eyrie_repository::archive::point_in_time::format_at;
 use eyrie_repository::wording::{duration, plural};
 use eyrie_repository::write_checks::{advise_on_write_check, describe_write_check};
-use eyrie_text::{ProposedCommand, command, command_name};
+use eyrie_text::{ProposedCommand, add_typed_flags, command, command_name};
 
-use crate::Followed;
-
-/// A reason why the backup cannot be relied on.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Problem {
-    /// The catalog has this damage.
-    CatalogDamaged(String),
-    /// The bucket lacks files that the catalog names.
-    FilesUnusable(UnusableFiles),
-    /// Milvus has moved in this way, which only its agent knows.
-    MilvusMoved(String),
-    /// Waiting for running copies does not complete the newest revision.
-    NewestIncomplete,
-    /// Milvus's bucket is configured, but not archived.
-    MetadataOnly,
-    /// The row log does not have the newest writes.
-    QueueNotArchived,
-    /// The source has lost most of its data.
-    SourceLostData,
-    /// Milvus writes to these collections, whose keys were deleted.
-    Unnamed(Vec<i64>),
-    /// Milvus has wrong rows, or may have.
-    WrongRows(WrongRows),
-    /// The source is a restored store, of which the archive knows nothing yet.
-    RestoreNotFollowed,
-    /// Milvus was restored, but the source is another store than the restored one.
-    StoreNotRestored,
-    /// The source has an earlier revision than the archive.
-    StoreIsOlder,
-    /// The last drill has failed.
-    DrillFailed {
-        /// The revision that it tested.
-        revision: Revision,
-        /// What went wrong.
-        detail: String,
-    },
-    /// The current timeline has no complete point in time.
-    NeverBackedUp,
-    /// The newest complete one is too old.
-    Behind {
-        /// Its age.
-        age_ms: u64,
-        /// The limit.
-        limit_ms: u64,
-    },
-    /// Writes that are older than this limit may be lost.
-    RowsBehind(Period),
-}
-
-/// A reason to distrust the rows that Milvus serves.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum WrongRows {
-    /// Milvus has stored rows twice, or not at all.
-    Segments(WrongSegments),
-    /// Milvus is missing the replayed writes of its restore, or is not known to have them.
-    Restore(WriteCheck),
-    /// Milvus's queue has lost unflushed writes. The backup works, so `check` only warns.
-    Queue(WriteCheck),
-}
-
-/// The segments of the current timeline that Milvus has stored wrongly.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct WrongSegments {
-    first: SegmentFault,
-    others: u64,
-    /// Whether a flush may mend all of them.
-    are_skipped: bool,
-    /// The flags that name a point in time before them.
-    before: Option<String>,
-}
-
-/// The limits of one check.
-#[derive(Debug, Clone, Copy)]
-pub struct CheckLimits {
-    /// For the newest complete point in time; default: `agent.healthy-lag-secs`.
-    pub max_age: Option<Period>,
-    /// For the writes that a restore may lose.
-    pub max_row_age: Option<Period>,
-}
-
-/// All problems at `now`.
-pub fn find_problems(
-    config: &Config,
-    (reading, protection): (&Reading, &Protection),
-    limits: CheckLimits,
-    now: UnixMillis,
-) -> Vec<Problem> {
-    let mut problems: Vec<Problem> =
-        reading.damage.iter().map(|damage| Problem::CatalogDamaged(damage.to_string())).collect();
-
-    problems.extend(Followed::read(config).find_move(now).map(Problem::MilvusMoved));
-
-    let is_metadata_only = protection.newest.as_ref().is_some_and(|newest| newest.state == Completeness::MetadataOnly);
-    problems.extend(incomplete_point(protection).map(|_| Problem::NewestIncomplete));
-    problems.extend((is_metadata_only && config.milvus.is_some()).then_some(Problem::MetadataOnly));
-    problems.extend(protection.row_log_problem().map(|_| Problem::QueueNotArchived));
-    problems.extend(unaccepted_loss(protection, !config.keeps_before_loss()).map(|_| Problem::SourceLostData));
-    problems.extend(unnamed(protection));
-    let wrong_rows = WrongRows::list(protection).into_iter().filter(|wrong| !matches!(wrong, WrongRows::Queue(_)));
-    problems.extend(wrong_rows.map(Problem::WrongRows));
-    problems.extend(failed_drill(reading.catalog.drills().last()));
-
-    // a running backup is always copying the objects of its newest revisions; the age shows if it falls behind
-    let limit_ms = limits.max_age.map_or(config.agent.healthy_lag_secs.saturating_mul(1000), Period::millis);
-    match protection.metadata_rpo_ms(now) {
-        None => problems.push(Problem::NeverBackedUp),
-        Some(age_ms) if age_ms > limit_ms => problems.push(Problem::Behind { age_ms, limit_ms }),
-        Some(_) => {}
-    }
-    let is_exceeded = |limit: &Period| protection.unproven_age_ms(now).is_none_or(|age_ms| age_ms > limit.millis());
-    problems.extend(limits.max_row_age.filter(is_exceeded).map(Problem::RowsBehind));
-    problems
-}
-
-/// The newest point in time, if waiting for running copies does not complete it.
-pub(super) fn incomplete_point(protection: &Protection) -> Option<&Verdict> {
-    protection
-        .newest
-        .as_ref()
-        .filter(|newest| matches!(newest.state, Completeness::ObjectsMissing | Completeness::Lost))
-}
-
-pub(super) fn unaccepted_loss(protection: &Protection, is_any_accepted: bool) -> Option<&SourceLoss> {
-    if is_any_accepted { None } else { protection.loss.as_ref() }
-}
-
-pub(super) fn unnamed(protection: &Protection) -> Option<Problem> {
-    (!protection.unnamed.is_empty()).then(|| Problem::Unnamed(protection.unnamed.clone()))
-}
-
-pub(super) fn failed_drill(last: Option<&Past<Drilled>>) -> Option<Problem> {
-    let Drilled { revision, detail, .. } = &last.filter(|drill| !drill.what.ok)?.what;
-    Some(Problem::DrillFailed { revision: *revision, detail: detail.clone() })
-}
-
-/// What to do about [`Problem::MilvusMoved`].
-pub const MOVED_ADVICE: &str = concat!(
+/// What to do about [`Finding::MilvusMoved`].
+pub(crate) const MOVED_ADVICE: &str = concat!(
     "Run `",
     command_name!("init"),
     "` with --replace. Or write Milvus's new addresses into the agent's configuration, and restart the agent"
 );
 
-/// What to do about [`Problem::Unnamed`]. It introduces the command `backup acknowledge`.
-pub const UNNAMED_ADVICE: &str =
+/// What to do about [`Finding::CollectionsUnnamed`]. It introduces the command `backup acknowledge`.
+pub(crate) const UNNAMED_ADVICE: &str =
     "Do not restart Milvus yet. If you need the rows, first copy them to a new collection with a client. Then run";
 
-impl WrongRows {
-    /// All reasons.
-    pub fn list(protection: &Protection) -> Vec<Self> {
-        let checks = protection.write_checks.iter().filter_map(|check| match check.is_of_restore() {
-            true => Some(Self::Restore(check.clone())),
-            false => (check.state == CheckState::Missing).then(|| Self::Queue(check.clone())),
-        });
-        WrongSegments::of(protection).map(Self::Segments).into_iter().chain(checks).collect()
-    }
+/// What the next step depends on, beside the finding.
+#[derive(Debug, Clone, Copy)]
+pub struct Advisor {
+    /// The flags of this command name the source.
+    pub has_source: bool,
+    /// An agent or a `tail` writes the archive, so `take` would be refused.
+    pub is_backup_running: bool,
+    /// The archive is a replica, which `take` would turn into an archive of its own.
+    pub is_replica: bool,
+}
 
-    /// Whether the backup still waits for evidence.
-    pub fn is_waiting(&self) -> bool {
-        matches!(self, Self::Restore(check) if check.state == CheckState::Waiting)
-    }
-
-    /// What to do, without a full stop. `command` writes a command for the user.
-    pub fn advise(&self, command: impl Fn(ProposedCommand) -> String) -> String {
-        match self {
-            Self::Segments(segments) => segments.advise(command),
-            Self::Restore(check) | Self::Queue(check) => advise_on_write_check(check, command),
+/// A finding as a sentence without a full stop.
+pub fn describe(finding: &Finding) -> String {
+    match finding {
+        Finding::ArchiveEmptied(cause) => format!("the archive was emptied, or its disk is not mounted: {cause}"),
+        Finding::ArchiveUnreadable(error) => {
+            format!("the archive cannot be read: {}", error.lines().next().unwrap_or_default().trim_end_matches('.'))
+        }
+        Finding::CatalogDamaged(damage) => damage.to_string(),
+        Finding::FilesDamaged(files) => files.to_string(),
+        Finding::FilesUnchecked(text) | Finding::BucketDamaged(text) => text.clone(),
+        Finding::NewestIncomplete(_) => "the newest revision cannot be restored completely".into(),
+        Finding::NeverBackedUp => "no revision of the current timeline can be restored completely".into(),
+        Finding::ObjectsNotArchived => "Milvus's bucket is configured, but the archive has only metadata".into(),
+        Finding::QueueNotArchived(_) => "the newest writes in Milvus's message queue are not archived".into(),
+        Finding::KeyUnknown => "objects need an earlier private key, and no drill has shown that you have it".into(),
+        Finding::DrillFailed(drill) => {
+            let Drilled { revision, detail, .. } = &drill.what;
+            // the archive stores commands without the user's flags
+            let detail = add_typed_flags(detail);
+            format!("a drill (test restore) failed at revision {revision}: {}", detail.trim_end_matches('.'))
+        }
+        Finding::Behind { age_ms, limit_ms } => format!(
+            "the newest restorable point in time is {} old; the limit is {} (--max-age)",
+            duration(*age_ms),
+            duration(*limit_ms)
+        ),
+        Finding::RowLogBehind { behind_ms } => {
+            format!("the archive is {} behind Milvus's message queue", duration(*behind_ms))
+        }
+        Finding::RowsBehind(limit) => {
+            format!("a restore may lose inserts or deletes that are older than {limit} (--max-row-age)")
+        }
+        Finding::MilvusMoved(how) => format!("Milvus has moved, and its new data is NOT backed up: {how}"),
+        Finding::Replica { name, fault } => describe_replica(name, fault),
+        Finding::Store(fault) => describe_store(fault),
+        Finding::SourceLost { .. } => "the source has lost most of its data".into(),
+        Finding::CollectionsUnnamed(ids) => format!(
+            "Milvus has kept writing to a collection (ID {}) whose key was deleted from etcd. The next start of Milvus \
+             loses this collection, and a restore would be missing its later rows",
+            ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+        ),
+        Finding::SegmentFaults { faults, .. } => describe_faults(faults),
+        Finding::WritesUnconfirmed(check) => describe_write_check(check),
+        Finding::QueueGap { after_ms, cause, .. } => {
+            format!("the message queue lost messages after {after_ms}, so Milvus may have lost writes: {cause}")
         }
     }
 }
 
-impl WrongSegments {
-    fn of(protection: &Protection) -> Option<Self> {
-        let (first, others) = protection.segment_faults.split_first()?;
-        let name = |(timeline, revision): (TimelineId, Option<Revision>)| match revision {
-            Some(revision) => format!("--timeline {timeline} --at {revision}"),
-            None => format!("--timeline {timeline} --at latest"),
-        };
-        Some(Self {
-            first: first.clone(),
-            others: others.len() as u64,
-            are_skipped: protection.segment_faults.iter().all(|fault| fault.kind == SegmentFaultKind::Skipped),
-            before: protection.before_faults.map(name),
+/// A command in a sentence.
+pub fn quote(command: ProposedCommand) -> String {
+    format!("`{command}`")
+}
+
+impl Advisor {
+    /// The next step for a finding, without a full stop.
+    pub fn advise(&self, finding: &Finding) -> String {
+        match finding {
+            Finding::ArchiveEmptied(_) => format!(
+                "mount the disk, or put the archive's files back. If only the catalog is lost, run {}",
+                quote(command!("rebuild"))
+            ),
+            Finding::ArchiveUnreadable(_) => "check the archive's server, and its address and credentials".into(),
+            Finding::CatalogDamaged(_) => format!("run {}, which says what is lost", quote(command!("verify"))),
+            Finding::FilesDamaged(files) => advise_on_files(files),
+            Finding::FilesUnchecked(_) => "run this command again".into(),
+            Finding::NewestIncomplete(newest) => self.advise_on_point(newest).unwrap_or_else(|| self.archive_again()),
+            Finding::NeverBackedUp
+            | Finding::ObjectsNotArchived
+            | Finding::Behind { .. }
+            | Finding::RowLogBehind { .. } => self.catch_up(),
+            Finding::QueueNotArchived(cause) => format!("fix the cause ({cause}), then {}", self.catch_up()),
+            Finding::RowsBehind(_) => "flush the collections in Milvus, or let the backup read Milvus's queue".into(),
+            Finding::KeyUnknown => {
+                format!("run {} with an --identity for each of your private keys", quote(command!("drill")))
+            }
+            Finding::DrillFailed(drill) => advise_on_drill(&drill.what),
+            Finding::MilvusMoved(_) => MOVED_ADVICE.into(),
+            Finding::Replica { name, fault } => advise_on_replica(name, fault, self.is_backup_running),
+            Finding::Store(fault) => advise_on_store(fault),
+            Finding::BucketDamaged(_) => {
+                format!(
+                    "do not restart Milvus yet. Run {} to see what can be repaired",
+                    quote(command!("heal --dry-run"))
+                )
+            }
+            Finding::SourceLost { loss, .. } => format!(
+                "{loss}. To get that data back, run {}. If the loss was intended, run {}",
+                quote(command!("recover --timeline {} --at {}", loss.timeline, format_at(loss.at()))),
+                quote(command!("acknowledge"))
+            ),
+            Finding::CollectionsUnnamed(_) => format!("{UNNAMED_ADVICE} {}", quote(command!("acknowledge"))),
+            Finding::SegmentFaults { .. } | Finding::WritesUnconfirmed(_) => {
+                advise_on_rows(finding).unwrap_or_default()
+            }
+            Finding::QueueGap { after_ms, .. } => format!(
+                "check that Milvus has the rows written around that time, then run {}. A restore with --at {after_ms} \
+                 has all writes up to then, and none after",
+                quote(command!("acknowledge"))
+            ),
+        }
+    }
+
+    /// What makes a revision complete; `None` if it is.
+    pub fn advise_on_point(&self, verdict: &Verdict) -> Option<String> {
+        let again = self.archive_again();
+        let heal = command!("heal --dry-run");
+        Some(match (&verdict.lost, &verdict.lacks) {
+            (Some(_), _) => format!("take a new full snapshot: {again}"),
+            (None, None | Some(MissingData::NotKept)) => return None,
+            (None, Some(MissingData::NotMirroredYet)) => format!("copy the pending objects: {again}"),
+            (None, Some(MissingData::Hole { objects, .. })) if objects.is_empty() => format!(
+                "fix the cause, then back up again: {again}. With --partial, you can restore everything that is archived"
+            ),
+            (None, Some(MissingData::Hole { objects, .. }))
+                if objects.iter().all(|path| is_of_snapshot(path.as_str())) =>
+            {
+                format!(
+                    "put the objects back into Milvus's bucket, and the backup copies them. Until then, you can restore \
+                     all other objects with --partial. If the objects are lost, drop the Milvus snapshot that they \
+                     belong to (drop_snapshot). `{heal}` shows that snapshot and its collection"
+                )
+            }
+            (None, Some(MissingData::Hole { .. })) => format!(
+                "put the objects back into Milvus's bucket, and the backup copies them. Until then, you can restore all \
+                 other objects with --partial. If the objects are lost, `{heal}` shows the repair that loses the least \
+                 data"
+            ),
+            (None, Some(MissingData::DamagedObjects { .. } | MissingData::DamagedIndex { .. })) => {
+                format!("run {}", quote(command!("verify --read-data --repair")))
+            }
         })
     }
 
-    fn advise(&self, command: impl Fn(ProposedCommand) -> String) -> String {
-        let first = match self.are_skipped {
-            true => {
-                "Do not restart Milvus. Flush that collection, which can fix the problem. If the problem remains, \
-                 stop Milvus's clients"
-            }
-            false => "Stop Milvus's clients",
+    /// How the current state gets into the archive.
+    pub fn archive_again(&self) -> String {
+        if self.is_replica {
+            return concat!(
+                "back up to the original archive of this replica, then run `",
+                command_name!("copy"),
+                "` on that archive"
+            )
+            .into();
+        }
+        if self.is_backup_running {
+            return format!(
+                "the running backup does this automatically. To see the result, run {}",
+                quote(command!("check"))
+            );
+        }
+        let source = if self.has_source { "" } else { ", with the --etcd and --bucket of your backup" };
+        format!("run {}{source}", quote(command!("take").on_named_archive()))
+    }
+
+    fn catch_up(&self) -> String {
+        if self.is_replica {
+            self.archive_again()
+        } else if self.is_backup_running {
+            "wait for the running backup. If nothing changes, read its log".into()
+        } else {
+            format!("start the agent (`eyrie agent`), or {}", self.archive_again())
+        }
+    }
+}
+
+/// What to do about rows that Milvus has stored wrongly or is missing; `None` for any other finding.
+pub(crate) fn advise_on_rows(finding: &Finding) -> Option<String> {
+    match finding {
+        Finding::SegmentFaults { faults, before } => Some(advise_on_faults(faults, *before)),
+        Finding::WritesUnconfirmed(check) => Some(advise_on_write_check(check, quote)),
+        _ => None,
+    }
+}
+
+/// The flags with which a drill repeats a failed one, so that its success closes the finding.
+pub(crate) fn write_drill_flags(failed: &Drilled) -> Vec<String> {
+    let mut flags = Vec::new();
+    if let Some(scope) = failed.scope.as_ref().filter(|scope| !scope.is_newest) {
+        flags.extend(["--timeline".into(), scope.timeline.to_string(), "--at".into(), failed.revision.to_string()]);
+    }
+    for check in failed.checks() {
+        let words: &[&str] = match check {
+            DrillCheck::ReadData => &["--read-data"],
+            DrillCheck::Command => &["--command", "COMMAND"],
+            DrillCheck::Milvus => &["--milvus", "COMMAND"],
+            DrillCheck::Other => &[],
         };
-        let undo = match &self.before {
-            Some(flags) => format!(
+        flags.extend(words.iter().map(ToString::to_string));
+    }
+    flags
+}
+
+/// What closes the finding of a failed drill.
+pub(crate) fn advise_on_drill(failed: &Drilled) -> String {
+    let drill = quote(command!("drill").and(write_drill_flags(failed).iter().map(String::as_str)));
+    let mut advice = format!("fix the cause of the failed drill, then run {drill}");
+    if failed.can_be_acknowledged() {
+        advice += &format!(". If the drill itself was wrong, run {}", quote(command!("acknowledge")));
+    }
+    advice
+}
+
+fn advise_on_files(files: &DamagedFiles) -> String {
+    let repair = quote(command!("verify --repair"));
+    if files.is_frozen {
+        format!(
+            "remove the bucket's rule that moves files to an archive tier, restore the files from that tier, and run \
+             {repair}"
+        )
+    } else if files.depth == EvidenceDepth::Lookup {
+        format!("find out what deletes or changes the archive's files, and run {repair}")
+    } else {
+        format!("run {}", quote(command!("verify --read-data --repair")))
+    }
+}
+
+fn describe_replica(name: &str, fault: &ReplicaFault) -> String {
+    match fault {
+        ReplicaFault::Unreadable(cause) => format!("the state of the replica {name} is not known: {cause}"),
+        ReplicaFault::Behind(None) => format!("the replica {name} has no complete point in time"),
+        ReplicaFault::Behind(Some(behind_ms)) => {
+            format!("the replica {name} is {} behind the archive", duration(*behind_ms))
+        }
+        ReplicaFault::Damaged(what) => format!("the replica {name} is damaged: {what}"),
+    }
+}
+
+fn advise_on_replica(name: &str, fault: &ReplicaFault, is_backup_running: bool) -> String {
+    match fault {
+        ReplicaFault::Unreadable(_) => "check the replica's server, and its address and credentials".into(),
+        ReplicaFault::Behind(_) if is_backup_running => "read the agent's log, which says why it has not copied".into(),
+        ReplicaFault::Behind(_) => format!("run {}", quote(command!("copy").on_named_archive())),
+        ReplicaFault::Damaged(_) => {
+            format!("run {}", quote(command!("verify --read-data --repair --replica {}", name)))
+        }
+    }
+}
+
+fn describe_store(fault: &StoreFault) -> String {
+    match fault {
+        StoreFault::NotConfigured => "Milvus was not examined, because no configuration names its store".into(),
+        StoreFault::NotCompared => "Milvus was not examined, because there is no archive to compare it with".into(),
+        StoreFault::Unreadable(cause) => format!("the metadata store cannot be read: {cause}"),
+        StoreFault::RestoreNotFollowed => {
+            "the metadata store was restored, and has not been backed up or verified since".into()
+        }
+        StoreFault::NotTheRestored => {
+            "Milvus was restored, but the running metadata store is not the restored one (the \
+                                       restore's receipt is missing)"
+                .into()
+        }
+        StoreFault::Older => "the metadata store has older data than the archive".into(),
+        StoreFault::Replaced(cause) => format!("the metadata store has other data than the archive: {cause}"),
+        StoreFault::Unhealthy(problem) => problem.clone(),
+    }
+}
+
+fn advise_on_store(fault: &StoreFault) -> String {
+    let take = quote(command!("take").on_named_archive());
+    let recover = quote(command!("recover"));
+    match fault {
+        StoreFault::NotConfigured => {
+            format!("pass --config FILE. If Milvus is lost, run {recover} with this --archive")
+        }
+        StoreFault::NotCompared => "`eyrie doctor` examines Milvus without an archive".into(),
+        StoreFault::Unreadable(_) => {
+            format!("check that the store is running, and reachable from here. If its data is lost, run {recover}")
+        }
+        StoreFault::RestoreNotFollowed => format!(
+            "start the metadata store and the agent, or run {take} if you use no agent. If etcd runs inside Milvus, \
+             start Milvus"
+        ),
+        StoreFault::NotTheRestored => "do not start Milvus yet. Stop this metadata store, and start it on the data \
+                                       directory that the restore has written"
+            .into(),
+        StoreFault::Older | StoreFault::Replaced(_) => format!(
+            "do not start Milvus on this store, and check its data directory and its address. If the data is lost, run \
+             {recover}. If you have restored an earlier state on purpose, start the agent, or run {take}"
+        ),
+        StoreFault::Unhealthy(_) => "run `eyrie doctor`, which names the command that helps".into(),
+    }
+}
+
+fn describe_faults(faults: &[SegmentFault]) -> String {
+    let first = faults.first().map(ToString::to_string).unwrap_or_default();
+    match faults.len().saturating_sub(1) {
+        0 => first,
+        others => format!("{first}; Milvus has also stored {} incorrectly", plural(others as u64, "other segment")),
+    }
+}
+
+fn advise_on_faults(faults: &[SegmentFault], before: Option<(TimelineId, Option<Revision>)>) -> String {
+    let first = if faults.iter().all(|fault| fault.kind == SegmentFaultKind::Skipped) {
+        "Do not restart Milvus. Flush that collection, which can fix the problem. If the problem remains, stop Milvus's \
+         clients"
+    } else {
+        "Stop Milvus's clients"
+    };
+    let undo = match before {
+        Some((timeline, revision)) => {
+            let at = revision.map_or_else(|| "latest".to_owned(), |revision| revision.to_string());
+            format!(
                 "To review and restore the newest point in time before the fault, which loses all later writes, run {}",
-                command(command!("recover").and(flags.split(' ')))
-            ),
-            None => format!("{} shows the points in time that you can restore", command(command!("history"))),
-        };
-        format!("{first}. {undo}. To keep the rows as they are, run {}", command(command!("acknowledge")))
-    }
-}
-
-impl fmt::Display for WrongRows {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Restore(check) | Self::Queue(check) => f.write_str(&describe_write_check(check)),
-            Self::Segments(WrongSegments { first, others: 0, .. }) => write!(f, "{first}"),
-            Self::Segments(WrongSegments { first, others, .. }) => {
-                write!(f, "{first}; Milvus has also stored {} incorrectly", plural(*others, "other segment"))
-            }
+                quote(command!("recover --timeline {} --at {}", timeline, at))
+            )
         }
-    }
-}
-
-impl fmt::Display for Problem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::CatalogDamaged(damage) => f.write_str(damage),
-            Self::FilesUnusable(files) => files.fmt(f),
-            Self::MilvusMoved(how) => write!(f, "Milvus has moved, and its new data is NOT backed up: {how}"),
-            Self::NewestIncomplete => f.write_str("the newest revision cannot be restored completely"),
-            Self::MetadataOnly => f.write_str("Milvus's bucket is configured, but the archive has only metadata"),
-            Self::QueueNotArchived => f.write_str("the newest writes in Milvus's message queue are not archived"),
-            Self::SourceLostData => f.write_str("the source has lost most of its data"),
-            Self::Unnamed(ids) => {
-                let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
-                write!(
-                    f,
-                    "Milvus has kept writing to a collection (ID {}) whose key was deleted from etcd. The next start \
-                     of Milvus loses this collection, and a restore would be missing its later rows",
-                    ids.join(", ")
-                )
-            }
-            Self::WrongRows(wrong) => wrong.fmt(f),
-            Self::RestoreNotFollowed => {
-                f.write_str("the metadata store was restored, and has not been backed up or verified since")
-            }
-            Self::StoreIsOlder => f.write_str("the metadata store has older data than the archive"),
-            Self::StoreNotRestored => f.write_str(
-                "Milvus was restored, but the running metadata store is not the restored one (the restore's receipt \
-                 is missing)",
-            ),
-            Self::DrillFailed { revision, detail } => {
-                write!(
-                    f,
-                    "the last drill (test restore) failed at revision {revision}: {}",
-                    detail.trim_end_matches('.')
-                )
-            }
-            Self::NeverBackedUp => f.write_str("no revision of the current timeline can be restored completely"),
-            Self::Behind { age_ms, limit_ms } => write!(
-                f,
-                "the newest restorable point in time is {} old; the limit is {} (--max-age)",
-                duration(*age_ms),
-                duration(*limit_ms)
-            ),
-            Self::RowsBehind(limit) => {
-                write!(f, "a restore may lose inserts or deletes that are older than {limit} (--max-row-age)")
-            }
-        }
-    }
+        None => format!("{} shows the points in time that you can restore", quote(command!("history"))),
+    };
+    format!("{first}. {undo}. To keep the rows as they are, run {}", quote(command!("acknowledge")))
 }

@@ -2,8 +2,9 @@
 //!
 //! ```text
 //! restore (temporary) ─▶ start store ─▶ compare digest ─▶ check every object ─▶ the user's command ─▶ DrillReport
-//! └─────────────── RTO ───────────────┘
 //! ```
+//! The RTO is the time until the store responds, and an estimate for the objects from the rate at which a sample was read.
+//!
 //! With a command that starts Milvus, the point in time is opened instead of restored, and every collection is searched.
 //! After a successful restore, the archive is compared with the running Milvus ([`compare`]).
 //!
@@ -20,12 +21,17 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{Catalog, EndBound, PointInTime, Reading, RestoreRequest, Revision, Scope};
+use eyrie_archive::assessment::{Evidence, Judge, Limits, assess};
+use eyrie_archive::record::{DrillCheck, DrillScope};
+use eyrie_archive::{
+    Catalog, Damage, EndBound, PointInTime, Reading, RestoreRequest, Revision, Scope, Seq, UnixMillis,
+};
 use eyrie_capture::maintenance::requests;
 use eyrie_capture::maintenance::verify::accepted;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
 
+use eyrie_repository::archive::running_backup::is_backup_running;
 use eyrie_repository::config::Config;
 use eyrie_repository::findings::Warning;
 use eyrie_repository::scratch::Scratch;
@@ -38,13 +44,13 @@ use eyrie_restore::whole::{
     self, Changes, ClusterTarget, Digest, InstanceSelection, Invocation, MetadataTarget, ObjectMode, ObjectsTarget,
     PreparedRestore, QueueTarget, Request, RestoreReport, Rpo,
 };
-use eyrie_text::command;
 
 pub(crate) use self::milvus::compare_keys;
 pub use self::milvus::{MilvusCommand, MilvusReport};
 use self::objects::NeededObjects;
 pub use self::report::{CommandReport, DrillReport};
 use self::store::{Group, Store};
+use crate::assessment::{Advisor, describe};
 use crate::error::AgentError;
 use crate::limits::{DRILL_CACHE_LEN, DRILL_COMMAND_LIMIT};
 
@@ -56,6 +62,10 @@ const QUEUE: &str = "rocksmq";
 pub struct DrillRequest {
     /// The point in time.
     pub point: RequestedPoint,
+    /// Whether that stands for the newest point in time, although it may name a revision.
+    pub is_of_newest: bool,
+    /// The limits by which a drill of the newest point in time also assesses the backup.
+    pub limits: Limits,
     /// The server program, normally this executable. It is called with `serve` and etcd's flags.
     pub program: PathBuf,
     /// Directory for the store and temporary files, with space for three times the metadata.
@@ -81,6 +91,8 @@ impl DrillRequest {
     pub fn new(program: PathBuf, scratch: PathBuf) -> Self {
         Self {
             point: RequestedPoint::default(),
+            is_of_newest: true,
+            limits: Limits::default(),
             program,
             scratch,
             read_data: false,
@@ -115,16 +127,14 @@ pub async fn drill(archive: &Archive, request: &DrillRequest, reporter: &Reporte
     if let Err(problem) = ended {
         report.wrong.push(problem.to_string());
     }
-    // the records before an unusable checkpoint have the same state
-    if let Some(damage) = damage.iter().find(|damage| !damage.is_of_checkpoint()) {
-        report.wrong.push(format!("{damage}. Run `{}` for the next step", command!("verify")));
-    }
     if report.full.is_none() {
         drill.name_attempt(&mut report);
     }
     drill.compare_with_milvus(&mut report).await;
     archive.release_holds().await;
-    report.ok = report.wrong.is_empty();
+    report.has_passed = report.wrong.is_empty();
+    report.scope = Some(drill.describe_scope(&report));
+    drill.add_open_findings(&damage, &mut report);
     report.took_ms = millis(began.elapsed());
     Ok(report)
 }
@@ -182,11 +192,13 @@ impl Drill<'_> {
         let opened = open::Opened::resume(directory, &archive, DRILL_CACHE_LEN).await?;
         let store = self.start_store(opened.store(), &restored, report).await?;
         self.reporter.step("starting Milvus");
+        report.failed_checks.insert(DrillCheck::Milvus);
         let (mut running, listener, access) = self.start_milvus(command, &opened, &store).await?;
         let checks = async {
             let replayed = report.rows.as_ref().map(|rows| &rows.collections[..]).unwrap_or_default();
             let searched = report.milvus.insert(MilvusReport::default());
             self.search_all(command, &mut running, (&expected, replayed, &counts), searched).await?;
+            report.failed_checks.remove(&DrillCheck::Milvus);
             self.run_command(&store, restored.revision, running.variables.clone(), report).await
         };
         let checked = tokio::select! {
@@ -196,6 +208,45 @@ impl Drill<'_> {
         tokio::join!(running.process.stop(), self.check_objects(objects, report));
         store.process.stop().await;
         checked
+    }
+
+    /// What a later drill must repeat after a failure, or what this one has repeated.
+    fn describe_scope(&self, report: &DrillReport) -> DrillScope {
+        let request = self.request;
+        let made = [
+            (DrillCheck::ReadData, request.read_data),
+            (DrillCheck::Command, request.command.is_some()),
+            (DrillCheck::Milvus, request.milvus.is_some()),
+        ];
+        let made = made.into_iter().filter_map(|(check, is_made)| is_made.then_some(check));
+        let is_failure = !report.has_passed || report.find_unresolved().is_some();
+        let timeline = self.catalog.resolve(self.asked()).map(|point| point.timeline);
+        DrillScope {
+            timeline: report.timeline.or(timeline.ok()).unwrap_or(self.catalog.current().id),
+            // a difference from the running Milvus is about the newest point in time, whichever one was restored
+            is_newest: request.is_of_newest || report.has_passed && is_failure,
+            checks: made.filter(|check| !is_failure || report.failed_checks.contains(check)).collect(),
+            archive_bytes: self.catalog.totals().bytes,
+        }
+    }
+
+    /// A restore that passes its test does not show that the backup is OK: it may have stopped short of lost data.
+    fn add_open_findings(&self, damage: &[Damage], report: &mut DrillReport) {
+        let Some(drilled) = report.record().filter(|_| report.has_passed) else { return };
+        let catalog = self.catalog.clone().with_drill(&drilled);
+        let start = catalog.checkpoint().map_or(Seq::FIRST, |link| link.seq);
+        let damage: Vec<Damage> = damage.iter().filter(|one| one.is_read_from(start)).cloned().collect();
+        let assessment = assess(&Evidence::of_catalog(&catalog, &damage), &self.request.limits, UnixMillis::now());
+
+        let advisor = Advisor {
+            has_source: self.request.invocation.has_source,
+            is_backup_running: is_backup_running(&catalog),
+            is_replica: catalog.replica().is_some(),
+        };
+        for finding in assessment.findings_for(Judge::Backup).filter(|_| self.request.is_of_newest) {
+            report.wrong.push(format!("{}. Next: {}", describe(finding), advisor.advise(finding)));
+        }
+        report.ok = report.wrong.is_empty();
     }
 
     /// Compares the collections whose turn it is. A drill that does not passes the turn on unchanged.
@@ -219,6 +270,7 @@ impl Drill<'_> {
         self.archive.hold_all(&[(plan.timeline, plan.revision)], self.reporter).await;
 
         (report.revision, report.at_ms, report.full) = (Some(plan.revision), Some(plan.at_ms), Some(prepared.full()));
+        report.timeline = Some(plan.timeline);
         report.metadata_bytes = plan.read_bytes;
         report.warnings.clone_from(&plan.warnings);
         report.rows.clone_from(&plan.rows);
@@ -271,7 +323,8 @@ impl Drill<'_> {
         report.restore_ms = Some(millis(self.began.elapsed()));
         self.reporter.step("starting a temporary metadata store on the restored data");
         let store = Store::open(&self.request.program, &data_dir, self.scratch).await?;
-        report.rto_ms = Some(millis(self.began.elapsed()));
+        report.store_ms = Some(millis(self.began.elapsed()));
+        report.rto_ms = report.store_ms;
         self.reporter.step("checking the restored keys");
         let served = Digest::read(&store.source, restored.final_revision).await?;
         if served.as_ref() != Some(&restored.restored_digest) {
@@ -309,6 +362,7 @@ impl Drill<'_> {
         if ran.code != Some(0) {
             let how = ran.code.map_or("was killed at its time limit".into(), |code| format!("exited with code {code}"));
             report.wrong.push(format!("the command {how}"));
+            report.failed_checks.insert(DrillCheck::Command);
         }
         report.command = Some(ran);
         Ok(())

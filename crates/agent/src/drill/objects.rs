@@ -1,10 +1,12 @@
 //! Checks that the archive has the objects of a drill: all by their sizes, and all or a sample by their contents.
 
+use std::time::Instant;
+
 use eyrie_archive::Entry;
 use eyrie_archive::index::ReferencedRange;
 use eyrie_archive::limits::{DAMAGED_NAMED_MAX, NAMED_MAX};
 use eyrie_archive::names;
-use eyrie_archive::record::DamagedFile;
+use eyrie_archive::record::{DamagedFile, DrillCheck};
 use eyrie_archive::verify::Listing;
 use eyrie_capture::maintenance::verify;
 use eyrie_repository::archive::neighbors::{StoredObject, in_reading_order};
@@ -15,28 +17,38 @@ use eyrie_restore::whole::PreparedRestore;
 use eyrie_text::plural;
 use futures::{StreamExt, TryStreamExt};
 
-use super::{Drill, DrillReport};
+use super::{Drill, DrillReport, millis};
 use crate::limits::DRILL_OBJECTS_READ;
+
+/// A request takes about as long as the transfer of this many bytes.
+const REQUEST_WEIGHT: u64 = 1 << 20;
 
 /// The objects that the revision needs.
 pub(super) struct NeededObjects {
     files: HeldFiles,
     count: u64,
     entries: Box<dyn Iterator<Item = Entry>>,
+    /// The same entries, to take the sample from.
+    sampled: Box<dyn Iterator<Item = Entry>>,
 }
 
 impl NeededObjects {
     pub(super) fn of(prepared: &PreparedRestore) -> Self {
         let count = prepared.plan().objects.as_ref().map_or(0, |objects| objects.wanted);
-        Self { files: prepared.files().clone(), count, entries: Box::new(prepared.wanted()) }
+        Self {
+            files: prepared.files().clone(),
+            count,
+            entries: Box::new(prepared.wanted()),
+            sampled: Box::new(prepared.wanted()),
+        }
     }
 }
 
 impl Drill<'_> {
-    /// Checks that each object exists, and reads all of them or a sample.
+    /// Checks that each object exists, and reads all of them or a sample. Adds the estimated time of their copy to the RTO.
     pub(super) async fn check_objects(&self, objects: NeededObjects, report: &mut DrillReport) {
         self.reporter.step("checking all objects");
-        let NeededObjects { files, count, entries } = objects;
+        let NeededObjects { files, count, entries, sampled } = objects;
         let step = if self.request.read_data { 1 } else { count.div_ceil(DRILL_OBJECTS_READ as u64).max(1) };
         let is_many = count - count / step >= CHECKED_BY_LISTING_MIN;
         let listed = match is_many && count * LISTED_PER_REQUEST > self.catalog.totals().objects {
@@ -45,16 +57,48 @@ impl Drill<'_> {
             false => Listing::default(),
         };
 
-        let unconfirmed = entries.zip(0..).filter_map(|(entry, at): (Entry, u64)| {
-            let read = at % step == 0;
-            report.objects += 1;
-            report.objects_read += u64::from(read);
-            report.object_bytes += entry.len;
-            (read || !listed.confirms(&entry.stored)).then_some((entry, read))
-        });
-        let ordered = in_reading_order(unconfirmed);
+        // The sample is read by itself, so that its rate is that of a restore.
+        let began = Instant::now();
+        let mut sample_weight = 0;
+        let sample = sampled.step_by(step as usize).inspect(|entry| sample_weight += weigh(entry));
+        let mut failed = self.check_all(&files, sample, true, report).await;
+        let sample_took = began.elapsed();
 
-        let (files, index) = (&files, &CurrentIndex::new(&files));
+        let mut all = DrillReport::default();
+        let mut weight = 0;
+        let unconfirmed = entries.zip(0..).filter_map(|(entry, at): (Entry, u64)| {
+            let is_read = at % step == 0;
+            all.objects += 1;
+            all.objects_read += u64::from(is_read);
+            all.object_bytes += entry.len;
+            weight += weigh(&entry);
+            (!is_read && !listed.confirms(&entry.stored)).then_some(entry)
+        });
+        failed += self.check_all(&files, unconfirmed, false, report).await;
+        (report.objects, report.objects_read, report.object_bytes) = (all.objects, all.objects_read, all.object_bytes);
+
+        if failed > 0 {
+            report.failed_checks.insert(DrillCheck::ReadData);
+        }
+        if failed > NAMED_MAX {
+            report.wrong.push(format!("{} failed the check", plural((failed - NAMED_MAX) as u64, "more object")));
+        }
+        if self.request.objects_to.is_none() && sample_weight > 0 {
+            let copy_ms = millis(sample_took.mul_f64(weight as f64 / sample_weight as f64));
+            report.rto_ms = report.store_ms.map(|store_ms| store_ms + copy_ms);
+        }
+    }
+
+    /// Returns the number of objects that have failed.
+    async fn check_all(
+        &self,
+        files: &HeldFiles,
+        entries: impl Iterator<Item = Entry>,
+        read: bool,
+        report: &mut DrillReport,
+    ) -> usize {
+        let ordered = in_reading_order(entries.map(|entry| (entry, read)));
+        let index = &CurrentIndex::new(files);
         let checks = ordered.map(|(object, read)| async move {
             let outcome = check_object(files, &object, read).await;
             // retention may have moved it into another pack
@@ -70,14 +114,12 @@ impl Drill<'_> {
         while let Some(checked) = checks.next().await {
             let Some((entry, error, damage)) = checked else { continue };
             failed += 1;
-            if failed <= NAMED_MAX {
+            if report.wrong.len() < NAMED_MAX {
                 report.wrong.push(format!("object {}: {error}", entry.source));
             }
             damage.into_iter().for_each(|what| self.note_damage(&entry, what, report));
         }
-        if failed > NAMED_MAX {
-            report.wrong.push(format!("{} failed the check", plural((failed - NAMED_MAX) as u64, "more object")));
-        }
+        failed
     }
 
     fn note_damage(&self, entry: &Entry, what: String, report: &mut DrillReport) {
@@ -92,6 +134,11 @@ impl Drill<'_> {
         }
         report.damaged.push(DamagedFile { path: entry.stored.path.clone(), what, uses });
     }
+}
+
+/// The share of an object in the time of a copy.
+fn weigh(entry: &Entry) -> u64 {
+    entry.len + REQUEST_WEIGHT
 }
 
 /// The sizes of the archive's files with objects.

@@ -1,10 +1,11 @@
 //! The result of a drill, for people, as JSON and for the catalog.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use eyrie_archive::limits::NAMED_MAX;
-use eyrie_archive::record::{ComparisonTurn, DamagedFile, Depth, Drilled, Verified};
-use eyrie_archive::{RecordBody, Revision, Seq, UnixMillis};
+use eyrie_archive::record::{ComparisonTurn, DamagedFile, Depth, DrillCheck, DrillScope, Drilled, Verified};
+use eyrie_archive::{RecordBody, Revision, Seq, TimelineId, UnixMillis};
 use eyrie_repository::findings::Warning;
 use eyrie_repository::wording::duration;
 use eyrie_restore::collection::compare::{ComparisonReport, describe_unresolved};
@@ -18,10 +19,22 @@ use super::MilvusReport;
 /// Result of a drill.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct DrillReport {
-    /// Whether the drill succeeded.
+    /// Whether the restore has passed its test, and, if it was of the newest point in time, the backup is OK.
     pub ok: bool,
-    /// Problems found.
+    /// Problems found, or else the open findings about the newest point in time.
     pub wrong: Vec<String>,
+    /// Whether the restore has passed its test. The record has only this: the other findings have their own records.
+    #[serde(skip)]
+    pub has_passed: bool,
+    /// The timeline of the restored revision.
+    #[serde(skip)]
+    pub(super) timeline: Option<TimelineId>,
+    /// The checks that have failed.
+    #[serde(skip)]
+    pub(super) failed_checks: BTreeSet<DrillCheck>,
+    /// What the record says about subject and depth.
+    #[serde(skip)]
+    pub(super) scope: Option<DrillScope>,
     /// Whether nothing was tested, because the archive is encrypted and no private key was given.
     #[serde(skip)]
     pub lacks_key: bool,
@@ -42,9 +55,11 @@ pub struct DrillReport {
     pub rows: Option<RowsPlan>,
     /// What limits the meaning of a success.
     pub warnings: Findings<Warning>,
-    /// RTO in milliseconds: from the first read of the archive until the store serves requests.
+    /// RTO in milliseconds: `store_ms`, and the estimated time to copy the objects unless they were copied.
     pub rto_ms: Option<u64>,
-    /// The part of `rto_ms` until the data directory was written and verified.
+    /// Milliseconds from the first read of the archive until the store serves requests.
+    pub store_ms: Option<u64>,
+    /// The part of `store_ms` until the data directory was written and verified.
     pub restore_ms: Option<u64>,
     /// Digest of the keys that the store served, compared with the restored ones.
     pub digest: Option<Digest>,
@@ -89,15 +104,16 @@ impl DrillReport {
         Some(Drilled {
             full: self.full?,
             revision: self.revision?,
-            ok: self.ok && unresolved.is_none(),
+            ok: self.has_passed && unresolved.is_none(),
             rpo_ms: self.rpo_ms.unwrap_or_default(),
             rto_ms: self.rto_ms.unwrap_or_default(),
-            detail: if self.ok {
+            detail: if self.has_passed {
                 unresolved.map_or_else(|| self.summary(), |why| remove_typed_flags(&why))
             } else {
                 self.problems()
             },
             turn: self.turn.clone().filter(|turn| *turn != ComparisonTurn::default()),
+            scope: self.scope.clone(),
         })
     }
 
@@ -140,8 +156,8 @@ impl DrillReport {
     }
 
     /// A successful drill without a comparison must not end the alarm about an earlier difference.
-    fn find_unresolved(&self) -> Option<String> {
-        if self.ok { describe_unresolved(&self.turn.as_ref()?.differing) } else { None }
+    pub(super) fn find_unresolved(&self) -> Option<String> {
+        if self.has_passed { describe_unresolved(&self.turn.as_ref()?.differing) } else { None }
     }
 
     /// The problems on one line.
@@ -180,6 +196,7 @@ impl fmt::Display for DrillReport {
             }
             (true, _) => "The drill succeeded.",
             (false, true) => "NOTHING WAS TESTED.",
+            (false, false) if self.has_passed => "THE DRILL FAILED: its restore worked, but the backup is not OK.",
             (false, false) => "THE DRILL FAILED.",
         };
         writeln!(f, "{verdict}")?;
@@ -195,13 +212,14 @@ impl fmt::Display for DrillReport {
             return Ok(());
         }
 
-        let (rto, restore) = (secs(self.rto_ms), secs(self.restore_ms));
-        writeln!(f, "  The restored metadata store responded after {rto} (RTO), of which the restore took {restore}.")?;
+        writeln!(f, "  The restored metadata store responded after {}.", secs(self.store_ms))?;
+        let rto = duration(self.rto_ms.unwrap_or_default());
+        writeln!(f, "  A restore with all objects would take about {rto} (RTO, an estimate).")?;
         if self.digest.is_some() {
             writeln!(f, "  Checked: {}.", self.checked())?;
         }
         self.comparison.iter().try_for_each(|comparison| write!(f, "{comparison}"))?;
-        if let Some(unresolved) = self.find_unresolved() {
+        if let Some(unresolved) = self.find_unresolved().filter(|_| self.ok) {
             writeln!(f, "  `check` still fails: {unresolved}")?;
         }
         if let Some(milvus) = self.milvus.as_ref().filter(|milvus| milvus.answered_ms.is_some()) {
@@ -241,7 +259,7 @@ mod tests {
 
     #[test]
     fn only_an_unqualified_success_is_plain() {
-        let plain = DrillReport { ok: true, ..DrillReport::default() };
+        let plain = DrillReport { ok: true, has_passed: true, ..DrillReport::default() };
         assert!(plain.is_plain_success());
 
         let mut warned = plain.clone();

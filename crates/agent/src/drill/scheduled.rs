@@ -7,6 +7,7 @@ use eyrie_restore::render::{Operation, Renderer};
 use eyrie_restore::whole::Invocation;
 
 use super::DrillRequest;
+use crate::assessment::limits_without_age;
 
 impl DrillRequest {
     /// A drill with the settings of the section `agent`: of the latest point in time, or of the one before a large
@@ -25,6 +26,7 @@ impl DrillRequest {
 
         Ok(Self {
             point: loss.as_ref().map(RequestedPoint::before).unwrap_or_default(),
+            limits: limits_without_age(config),
             invocation,
             compare_with: config.milvus.is_some().then(|| config.clone()),
             command: config.agent.drill_command.clone(),

@@ -133,20 +133,25 @@ impl Notifications {
 pub async fn send_test_notice(config: &Config) -> Vec<(String, Result<(), AgentError>)> {
     let text = "This is a test of `agent.notify`. It says nothing about the state of the backup.";
     let notice = Notice::new("test", Severity::Info, text.into(), config.archive.url.to_string());
-    join_all(config.agent.notify.iter().map(async |target| (describe(target), deliver(target, &notice).await))).await
+    join_all(config.agent.notify.iter().map(async |target| (describe_receiver(target), deliver(target, &notice).await)))
+        .await
 }
 
 async fn deliver_all(target: Target, mut waiting: mpsc::Receiver<Notice>, status: Arc<Status>, reporter: Reporter) {
     while let Some(notice) = waiting.recv().await {
         if let Err(why) = deliver(&target, &notice).await {
-            reporter.warn(format!("cannot deliver the notification {} to {}: {why}", notice.event, describe(&target)));
+            reporter.warn(format!(
+                "cannot deliver the notification {} to {}: {why}",
+                notice.event,
+                describe_receiver(&target)
+            ));
             status.metrics.notices_failed.inc();
         }
     }
 }
 
 /// Names a receiver without the parts that may be secret: the path of a webhook, and the arguments of a program.
-fn describe(target: &Target) -> String {
+pub(crate) fn describe_receiver(target: &Target) -> String {
     let secret = target.webhook_from.as_ref().and_then(|source| source.resolve().ok());
     let address = target.webhook.as_deref().or(secret.as_ref().map(|secret| secret.reveal()));
     let url = address.and_then(|address| reqwest::Url::parse(address).ok());
@@ -155,6 +160,13 @@ fn describe(target: &Target) -> String {
         (None, Some(program)) => format!("the command {program}"),
         (None, None) => "the webhook".into(),
     }
+}
+
+/// The builder of an HTTP client, with the cryptography that it needs.
+pub(crate) fn begin_client() -> reqwest::ClientBuilder {
+    // an error means that a provider is already installed
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    reqwest::Client::builder()
 }
 
 async fn deliver(target: &Target, notice: &Notice) -> Result<(), AgentError> {
@@ -189,9 +201,7 @@ async fn post(address: &str, plain: &[u8], notice: &Notice) -> Result<(), AgentE
 
     // the client's errors contain the URL, which may be a secret
     let failed = |error: reqwest::Error| AgentError::other(cause(error));
-    // an error means that a provider is already installed
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    let builder = || reqwest::Client::builder().timeout(NOTICE_LIMIT).redirect(keeping_body());
+    let builder = || begin_client().timeout(NOTICE_LIMIT).redirect(keeping_body());
     // it fails on a system without certificates, which plain HTTP does not need
     let client = match builder().build() {
         Err(_) if url.scheme() == "http" => builder().tls_certs_only([]).build(),

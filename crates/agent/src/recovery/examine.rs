@@ -14,6 +14,7 @@ use eyrie_platform::recover::{SignsOfLife, parse_release};
 use eyrie_repository::archive::point_in_time::format_at;
 use eyrie_repository::config::QueueConfig;
 use eyrie_repository::{Error, ErrorKind, RequestedPoint, Result, WritesEnd};
+use eyrie_restore::collection::narrow_row_counts;
 use eyrie_restore::live::BucketVerdict;
 use eyrie_restore::whole::{FreeSpace, RestorePlan};
 use futures::TryStreamExt;
@@ -126,7 +127,7 @@ impl Worker {
         if live.damage.is_none() || live.lacks_queue {
             self.examine_backup(store, &mut live).await;
         }
-        live.wrong_rows = find_wrong_rows(&read_catalog(&self.config).await?);
+        live.wrong_rows = find_wrong_rows(&self.config, &read_catalog(&self.config).await?);
         Ok(live)
     }
 
@@ -194,6 +195,11 @@ impl Worker {
         let writes_log =
             plan.rows.is_some() && !point.keeps_queue && recovered.queue() == Some(QueueConfig::Woodpecker);
 
+        let counts = narrow_row_counts(&recovered.open_archive()?, &plan).await;
+        let with_count = |expected: &Expected| Collection {
+            counted: counts.get(&eyrie_milvus::ids::CollectionId(expected.id)).cloned(),
+            ..collection(expected)
+        };
         let restored_roots = plan.milvus.iter().map(|milvus| milvus.root.clone());
         Ok(Preview {
             timeline: plan.timeline.0,
@@ -201,7 +207,8 @@ impl Worker {
             fixed_at,
             time: plan.at_ms.to_string(),
             rows_until: plan.rows.as_ref().map(|rows| rows.until_ms.to_string()),
-            collections: Expected::of_plan(&plan).iter().map(collection).collect(),
+            is_rows_end_open: plan.rows.as_ref().is_some_and(|rows| rows.is_end_open()),
+            collections: Expected::of_plan(&plan).iter().map(with_count).collect(),
             roots: restored_roots.chain(plan.left_out.iter().map(|other| other.root.clone())).collect(),
             object_count: plan.objects.as_ref().map_or(0, |objects| objects.wanted),
             object_bytes: plan.objects.as_ref().map_or(0, |objects| objects.copy_bytes),
@@ -347,7 +354,13 @@ fn find_newest_release(plan: &RestorePlan) -> Option<String> {
 }
 
 fn collection(expected: &Expected) -> Collection {
-    Collection { id: expected.id, name: expected.name.to_string(), rows: expected.rows, deletes: expected.deletes }
+    Collection {
+        id: expected.id,
+        name: expected.name.to_string(),
+        rows: expected.rows,
+        deletes: expected.deletes,
+        counted: None,
+    }
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! What the store, the bucket, the queue and the archive have now.
 
 use async_recursion::async_recursion as boxed;
+use eyrie_archive::assessment::{Evidence, Finding, Judge};
 use eyrie_archive::record::MilvusSummary;
-use eyrie_archive::rows::RowLog;
 use eyrie_archive::{Catalog, Reading, Revision, SourceLoss, Timeline, TimelineId, UnixMillis};
 use eyrie_message_queue::{Queue, QueueConfig};
 use eyrie_milvus::census::{Census, WriteState};
@@ -26,7 +26,7 @@ use futures::TryStreamExt;
 
 use super::replaced;
 use super::verify::Expected;
-use crate::alarms::WrongRows;
+use crate::assessment::{Advisor, assess_without_age, describe};
 use crate::limits::{RECOVERY_LOSS_MS, RECOVERY_POLL, RECOVERY_STORE_LIMIT};
 
 /// The keys of the running store.
@@ -136,6 +136,7 @@ impl ArchiveState {
         let reading = Archive::open(config, &Identities::default())?.read_recent_catalog().await?;
         let catalog = &reading.catalog;
         let last_used = find_last_used(catalog);
+        let findings = list_findings(config, catalog);
 
         // a restore by Eyrie raises the revision above all archived ones
         let current = catalog.current();
@@ -149,8 +150,14 @@ impl ArchiveState {
             current: catalog.current().id,
             last_used: last_used.id,
             summary: summarize_end(last_used).unwrap_or_default(),
-            loss: if config.keeps_before_loss() { catalog.source_loss() } else { None },
-            queue_loss: find_queue_loss(catalog),
+            loss: findings.iter().find_map(|finding| match finding {
+                Finding::SourceLost { loss, .. } => Some(loss.clone()),
+                _ => None,
+            }),
+            queue_loss: findings.iter().find_map(|finding| match finding {
+                Finding::QueueGap { after_ms, cause, .. } => Some((*after_ms, cause.clone())),
+                _ => None,
+            }),
             was_just_written: is_backup_running(catalog),
             reading,
         })
@@ -201,20 +208,18 @@ fn summarize_end(line: &Timeline) -> Option<MilvusSummary> {
     Some(line.summary_at(line.newest_revision()?)?.summary)
 }
 
-/// The end of a row log whose queue has lost messages within the last day, and the cause.
-pub fn find_queue_loss(catalog: &Catalog) -> Option<(UnixMillis, String)> {
-    let (now, logs) = (UnixMillis::now(), &catalog.current().rows.logs);
-    // An upgrade of Milvus has lost nothing once the next log has begun.
-    let is_upgraded = |at: usize| logs[at].is_upgraded && at + 1 < logs.len();
-
-    let mut recent = logs.iter().enumerate().rev().filter(|(_, log)| now.since(log.mark.until_ms) < RECOVERY_LOSS_MS);
-    recent.find_map(|(at, log)| Some((end_of(log), log.lost.clone().filter(|_| !is_upgraded(at))?)))
+/// The open findings about Milvus.
+pub(super) fn list_findings(config: &Config, catalog: &Catalog) -> Vec<Finding> {
+    let assessment = assess_without_age(config, &Evidence::of_catalog(catalog, &[]));
+    assessment.findings_for(Judge::Recover).cloned().collect()
 }
 
-/// The rows that the backup has seen Milvus store wrongly, with what to do about them.
-pub(super) fn find_wrong_rows(catalog: &Catalog) -> Option<Failure> {
-    let wrong = WrongRows::list(&catalog.protection()).into_iter().next()?;
-    Some(Failure { what: wrong.to_string(), next: wrong.advise(|command| format!("`{command}`")) })
+/// The first finding about Milvus that no other field of a diagnosis has, with what to do about it.
+pub(super) fn find_wrong_rows(config: &Config, catalog: &Catalog) -> Option<Failure> {
+    let is_other = |finding: &Finding| !matches!(finding, Finding::SourceLost { .. } | Finding::QueueGap { .. });
+    let finding = list_findings(config, catalog).into_iter().find(is_other)?;
+    let advisor = Advisor { has_source: true, is_backup_running: is_backup_running(catalog), is_replica: false };
+    Some(Failure { what: describe(&finding), next: advisor.advise(&finding) })
 }
 
 /// Watches the archive until an agent writes to it, and returns that agent; or until the last one counts as stopped.
@@ -282,11 +287,6 @@ pub(super) async fn prepare_heal(
     let names: Vec<String> = own.filter(|copy| copy.replaces).map(|copy| copy.path.clone()).collect();
     replaced::keep(&milvus, label, names.into_iter()).await?;
     Ok(prepared)
-}
-
-/// The last time of which a row log has all writes.
-fn end_of(log: &RowLog) -> UnixMillis {
-    log.mark.until_ms.min(log.mark.complete_ms)
 }
 
 /// Connects to a store that serves linearizable reads.

@@ -37,7 +37,7 @@ mod verify;
 mod worker;
 
 pub use self::described::{choose_data_dir, choose_format, read_last_setup};
-pub use self::live::{find_queue_loss, heal_bucket};
+pub use self::live::heal_bucket;
 pub use self::old_topics::OldTopics;
 pub use self::own_bucket::{find_store_of_bucket, is_own_bucket};
 pub use self::plain::{NeededRestore, PlainRecovery, complete_config, examine_plain, rehearse_plain};

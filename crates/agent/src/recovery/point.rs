@@ -312,7 +312,7 @@ impl RecoveredPoint<'_> {
         prepare(&self.open_archive()?, self.request(scratch, bucket_use, queue)?, &self.worker.reporter).await
     }
 
-    fn open_archive(&self) -> Result<Archive> {
+    pub(super) fn open_archive(&self) -> Result<Archive> {
         let archive =
             Archive::open(&self.worker.config, &self.worker.identities)?.with_row_cache(self.row_cache.clone());
         Ok(archive.reporting_to(self.worker.reporter.clone()).for_view())
@@ -420,6 +420,7 @@ fn identify(plan: &RestorePlan) -> Restored {
         revision: plan.revision.0,
         time: plan.at_ms.to_string(),
         rows_until: plan.rows.as_ref().map(|rows| rows.until_ms.to_string()),
+        is_rows_end_open: plan.rows.as_ref().is_some_and(|rows| rows.is_end_open()),
         final_revision: plan.final_revision.0,
         digest: plan.restored_digest.blake3.clone(),
     }

@@ -19,11 +19,13 @@ use eyrie_restore::whole::{Digest, ReplayedCollection, RestorePlan};
 use eyrie_text::command_name;
 use futures::StreamExt;
 
+use super::live::list_findings;
 use super::live::{LiveStore, connect, read_catalog};
 use super::worker::invalid;
-use crate::alarms::WrongRows;
+use crate::assessment::describe;
 use crate::error::AgentError;
 use crate::limits::{RECOVERY_CALL_LIMIT, RECOVERY_CHECKS_AT_ONCE, RECOVERY_FLUSH_LIMIT, RECOVERY_POLL};
+use eyrie_archive::assessment::Finding;
 
 /// A collection with the rows that it must have.
 #[derive(Debug, Clone)]
@@ -191,7 +193,8 @@ pub(super) async fn await_backup(
     limit: Duration,
 ) -> Result<(), AgentError> {
     let check = async || {
-        let protection = read_catalog(config).await.map_err(AgentError::Unreadable)?.protection();
+        let catalog = read_catalog(config).await.map_err(AgentError::Unreadable)?;
+        let protection = catalog.protection();
         if protection.restorable.as_ref().is_none_or(|point| point.revision < revision) {
             let why = format!("the archive has no complete point in time at revision {revision} or later");
             return Err(AgentError::Unfinished(why));
@@ -199,8 +202,8 @@ pub(super) async fn await_backup(
         if !needs_rows {
             return Ok(());
         }
-        let waiting = WrongRows::list(&protection).into_iter().find(WrongRows::is_waiting);
-        let problem = protection.row_log_problem().or(waiting.map(|wrong| wrong.to_string()));
+        let waiting = list_findings(config, &catalog).into_iter().find(Finding::is_waiting);
+        let problem = protection.row_log_problem().or(waiting.as_ref().map(describe));
         problem.map_or(Ok(()), |why| Err(AgentError::Unfinished(why)))
     };
     retry(&Cell::new(Instant::now()), limit, check).await

@@ -206,7 +206,7 @@ impl Worker {
             Ok(()) => verified.passed.push(format!("the backup is running, and has archived revision {revision}")),
             Err(why) => verified.failed.push(format!("the backup has not resumed: {why}")),
         }
-        let wrong = find_wrong_rows(&read_catalog(&self.config).await?);
+        let wrong = find_wrong_rows(&self.config, &read_catalog(&self.config).await?);
         verified.failed.extend(wrong.map(|wrong| format!("{}. {}", wrong.what, wrong.next)));
         Ok(verified)
     }

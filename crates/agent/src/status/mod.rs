@@ -150,7 +150,7 @@ impl Status {
         let status = Self { section: config.agent.clone(), ..Self::default() };
         status.state().phase = phase;
         status.note(|facts| {
-            facts.is_loss_accepted = !config.keeps_before_loss();
+            facts.limits = crate::assessment::limits_without_age(config);
             facts.tail_kept_ms = config.retention.clone().unwrap_or_default().tail.millis();
             facts.replicas = config.replicas.iter().map(ReplicaFacts::new).collect();
         });

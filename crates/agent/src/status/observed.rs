@@ -2,14 +2,15 @@
 
 use std::sync::{MutexGuard, PoisonError};
 
+use eyrie_archive::assessment::{DamagedFiles, Finding};
 use eyrie_archive::{Seq, UnixMillis};
 use eyrie_capture::maintenance::verify::Report;
 
 use super::{LastDrill, Status, drill_result};
-use crate::alarms::{ArchiveFailure, ArchiveSummary, Damage, Facts, Health, JobFacts, Phase, ReplicaFacts};
+use crate::alarms::{ArchiveSummary, Facts, Health, JobFacts, Phase, ReplicaFacts};
 use crate::clock::Now;
 use crate::job_history::JobState;
-use crate::jobs::{Job, first_damage};
+use crate::jobs::Job;
 
 /// Time for which damaged files count on the word of a verification. The catalog has them by then, unless they were
 /// repaired at once; the operator is notified in both cases.
@@ -20,9 +21,9 @@ const FINDING_LASTS_MS: u64 = 6000;
 pub(super) struct Observed {
     /// The facts that depend neither on the time nor on the writer.
     pub(super) facts: Facts,
-    missing: Option<Damage>,
+    missing: Option<DamagedFiles>,
     /// What the last verification found, and until when that counts by the steady clock.
-    verified: Option<(Damage, u64)>,
+    verified: Option<(DamagedFiles, u64)>,
     /// When the agent became responsible for the replicas, by the steady clock.
     replicas_since_ms: Option<u64>,
 }
@@ -43,13 +44,17 @@ impl Status {
     pub(crate) fn set_archive(
         &self,
         summary: Option<ArchiveSummary>,
-        failure: Option<ArchiveFailure>,
-        missing: Option<Damage>,
+        failure: Option<Finding>,
+        missing: Option<DamagedFiles>,
     ) {
         if let Some(summary) = &summary {
             let known =
                 self.observed().facts.archive.as_ref().map(|known| known.last_drill.as_ref().map(|drill| drill.seq));
             self.adopt_drill(summary, known);
+            if summary.has_damaged_catalog() {
+                let restorable = summary.evidence.protection.as_ref().and_then(|known| known.restorable.as_ref());
+                self.state().recoverable_revision = restorable.map_or(0, |point| point.revision.0);
+            }
         }
         let mut observed = self.observed();
         observed.facts.is_archive_checked = true;
@@ -63,8 +68,13 @@ impl Status {
         let has_agent = self.state().phase != Phase::Absent;
         let mut observed = self.observed();
         if observed.facts.is_archive_checked || !has_agent {
-            observed.facts.archive_failure.get_or_insert(ArchiveFailure::Unreachable(why));
+            observed.facts.archive_failure.get_or_insert(Finding::ArchiveUnreadable(why));
         }
+    }
+
+    /// The newest record that the running writer has stored.
+    pub(crate) fn written_head(&self) -> Option<Seq> {
+        self.state().protection.as_ref().map(|known| known.head)
     }
 
     /// Records the result of a check.
@@ -85,12 +95,9 @@ impl Status {
     }
 
     pub(crate) fn verified(&self, report: &Report) {
-        let files = report.damaged_files + report.catalog.len() as u64;
         // errors of the catalog can't be recorded in it
         let until_ms = if report.catalog.is_empty() { Now::read().steady_ms + FINDING_LASTS_MS } else { u64::MAX };
-        let is_urgent = !report.catalog.is_empty() || report.is_index_damaged() || !report.is_newest_restorable();
-        let damage = Damage { is_urgent, files: files.max(1), example: first_damage(report) };
-        self.observed().verified = report.is_damaged().then_some((damage, until_ms));
+        self.observed().verified = report.summarize_damage().map(|damage| (damage, until_ms));
         self.metrics.verified_bytes.inc_by(report.bytes);
     }
 
@@ -106,8 +113,9 @@ impl Status {
         let observed = self.observed();
         let archive = observed.facts.archive.as_ref();
         let verified = observed.verified.as_ref().filter(|(_, until_ms)| now.steady_ms < *until_ms);
-        let recorded = archive.and_then(|archive| archive.damage.as_ref());
-        let damage = [recorded, observed.missing.as_ref(), verified.map(|(damage, _)| damage)];
+        let damage = observed.missing.iter().chain(verified.map(|(damage, _)| damage));
+        let stored = archive.and_then(|archive| archive.evidence.protection.clone());
+        let is_writer_ahead = !archive.is_some_and(ArchiveSummary::has_damaged_catalog);
         let verification_due =
             archive.and_then(|archive| section.verify.next(archive.verified_at.0, section.time_zone));
 
@@ -128,8 +136,8 @@ impl Status {
             lag_ms: state.lag_ms(now),
             objects_open: state.objects_open,
             objects_left_ms: state.objects_left_ms,
-            protection: state.protection.clone().or_else(|| archive?.protection.clone()),
-            damage: damage.into_iter().flatten().max().cloned(),
+            protection: state.protection.clone().filter(|_| is_writer_ahead).or(stored),
+            damage: damage.cloned().collect(),
             verification_due: verification_due.map(UnixMillis),
             jobs: Job::ALL.map(job_facts).into(),
             replicas: observed.facts.replicas.iter().map(with_lag).collect(),

@@ -45,7 +45,11 @@ async fn damage_to_a_pack_is_reported_for_each_object_with_its_revisions() {
     sample.bucket.put(&pack, good.clone()).await.unwrap();
     flip(&sample.bucket, &pack, 3 * LEN + 5).await;
     let report = check(&sample.bucket, CheckDepth::Data).await;
-    assert!(report.is_damaged() && report.damaged_objects().is_empty() && report.is_newest_restorable());
+    assert!(
+        report.is_damaged()
+            && report.damaged_objects().is_empty()
+            && report.newest.as_ref().is_some_and(eyrie_archive::Verdict::is_restorable)
+    );
     assert_eq!(repair_pack_contents(&open_without_keys(&sample.bucket), &report).await.unwrap(), 1);
     assert_intact(&sample.bucket).await;
 
@@ -55,7 +59,7 @@ async fn damage_to_a_pack_is_reported_for_each_object_with_its_revisions() {
         sample.bucket.delete(&pack).await.unwrap();
         let report = check(&sample.bucket, depth).await;
         assert_eq!(report.damaged_objects(), ["a", "b", "c"]);
-        assert!(!report.is_newest_restorable());
+        assert!(!report.newest.as_ref().is_some_and(eyrie_archive::Verdict::is_restorable));
     }
 }
 

@@ -8,6 +8,7 @@ use crate::{
     ids::{Revision, TimelineId, UnixMillis},
     limits::{OUTAGE_AFTER_RESTART_MS, OUTAGE_MS, SUMMARIES_MAX},
     record::{Acknowledged, CheckState, MilvusSummary, SegmentFault, TailCut, WriteCheck},
+    rows::RowLog,
 };
 
 /// The collections at a revision.
@@ -151,9 +152,32 @@ impl Catalog {
         })
     }
 
+    /// Whether the current timeline has a Milvus, as far as the catalog shows.
+    pub fn has_milvus(&self) -> bool {
+        let line = self.current();
+        let roots = line.newest_full().and_then(|full| full.taken.milvus_roots.as_ref());
+        let summary = line.newest_revision().and_then(|revision| line.summary_at(revision));
+        roots.is_some_and(|roots| !roots.is_empty())
+            || summary.map_or(line.source.objects && self.totals().objects > 0, |known| known.summary.collections > 0)
+    }
+
+    /// Whether the user has accepted that the archive would be lost together with Milvus.
+    pub fn accepts_shared_place(&self) -> bool {
+        self.accepts_shared_place
+    }
+
+    /// Whether the user has accepted the gap with which a row log has ended.
+    pub(crate) fn is_gap_acknowledged(&self, log: &RowLog) -> bool {
+        self.acknowledged_gaps.contains(&log.start.began_ms)
+    }
+
     pub(super) fn acknowledge(&mut self, acknowledged: Acknowledged) {
-        self.acknowledged = self.acknowledged.max(Some(acknowledged));
+        self.accepts_shared_place |= acknowledged.accepts_shared_place;
+        self.acknowledged = self.acknowledged.max(Some(Acknowledged { accepts_shared_place: false, ..acknowledged }));
         if let Some(line) = self.timelines.get_mut(&acknowledged.timeline) {
+            self.failed_drills.retain(|drill| !drill.what.can_be_acknowledged());
+            let ended = line.rows.logs.iter().filter(|log| log.lost.is_some());
+            self.acknowledged_gaps = ended.map(|log| log.start.began_ms).collect();
             line.unnamed.clear();
             line.write_checks.retain(|check| check.state == CheckState::Waiting);
             line.accepted_faults.append(&mut line.segment_faults);
@@ -164,6 +188,10 @@ impl Catalog {
     pub(super) fn without_annotations(&self) -> Self {
         let mut state = self.clone();
         state.earlier_keys.clear();
+        state.failed_drills.clear();
+        state.acknowledged_gaps.clear();
+        state.accepts_shared_place = false;
+        state.drills.iter_mut().for_each(|drill| drill.what.scope = None);
         (state.traffic, state.retention) = (None, None);
         state.unload_history();
         state.damaged.retain(|path, _| !super::is_history_file(path));
@@ -179,7 +207,9 @@ impl Catalog {
             for log in &mut line.rows.logs {
                 log.mark.remove_annotations();
                 log.start.lacks_until_ms = None;
+                log.is_damaged = false;
             }
+            line.rows.stopped.iter_mut().for_each(|stopped| stopped.is_damage = false);
             line.holes.values_mut().for_each(|hole| hole.found.details.clear());
         }
         state

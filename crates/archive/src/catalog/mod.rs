@@ -10,6 +10,7 @@
 
 mod annotations;
 mod check;
+mod drills;
 mod file_names;
 mod first_record;
 mod fold;
@@ -99,6 +100,15 @@ pub struct Catalog {
     pub(crate) damaged_unnamed: BTreeMap<Seq, Vec<ReferencedRange>>,
     pub(crate) verifications: Vec<Past<Verified>>,
     pub(crate) drills: Vec<Past<Drilled>>,
+    /// The failed drills that no later one has repeated.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) failed_drills: Vec<Past<Drilled>>,
+    /// The ended row logs whose gaps were acknowledged, by the times at which they began.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) acknowledged_gaps: Vec<UnixMillis>,
+    /// See [`Acknowledged::accepts_shared_place`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) accepts_shared_place: bool,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) holds: BTreeMap<Label, Hold>,
     /// Losses at the source before this point are intended.

@@ -95,7 +95,7 @@ impl Catalog {
         catalog.head = Link { seq: builder.next_seq(), sha256: Sha256::of(REBUILT.as_bytes()) };
         catalog.records_from = catalog.head.seq.next();
         (catalog.head_at_ms, catalog.lived) = (now, builder.lived_at(now));
-        if remains.keys.len() > 1 {
+        if remains.keys.len() > 1 || remains.keys == [crate::encryption::UNKNOWN_KEY] {
             let (until, lived) = (catalog.head.seq, catalog.lived);
             let guess = |key: &String| KeyPeriod {
                 until,
@@ -208,6 +208,7 @@ impl Builder<'_> {
         for log in &mut line.rows.logs {
             log.files.retain(|one| self.remains.row_files.contains(&one.file.stored.path));
             log.files.iter_mut().for_each(|one| one.lived = self.lived_at(one.file.newest_ms));
+            log.is_damaged |= log.lost.is_none();
             log.lost.get_or_insert_with(|| UNKNOWN_ROWS.into());
         }
     }

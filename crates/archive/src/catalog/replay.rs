@@ -100,6 +100,17 @@ pub struct Reading {
 }
 
 impl Reading {
+    /// Whether records after the first are lost, as after a power failure of the archive's server, and nothing shows that
+    /// the archive was emptied, rewritten or mixed with another.
+    pub fn has_only_lost_records(&self) -> bool {
+        let is_loss = |damage: &Damage| {
+            matches!(damage, Damage::RolledBack { .. })
+                || damage.lost_range().is_some_and(|(from, _)| from > Seq::FIRST)
+        };
+        let is_consequence = |damage: &Damage| matches!(damage, Damage::Unfit { .. } | Damage::Checkpoint { .. });
+        self.damage.iter().any(is_loss) && self.damage.iter().all(|damage| is_loss(damage) || is_consequence(damage))
+    }
+
     /// Like [`Reading::whole`], but accepts unusable checkpoints: the records before one have the same state.
     ///
     /// # Errors
@@ -203,6 +214,15 @@ impl Damage {
     /// Whether it is about a checkpoint, and not about a record.
     pub fn is_of_checkpoint(&self) -> bool {
         matches!(self, Self::Checkpoint { .. })
+    }
+
+    /// Whether a reader meets it that begins at the checkpoint of the record `start`.
+    pub fn is_read_from(&self, start: Seq) -> bool {
+        match self {
+            Self::RolledBack { .. } | Self::Rewritten { .. } | Self::Checkpoint { .. } => true,
+            Self::Missing { to, .. } => *to >= start,
+            _ => self.place() >= start,
+        }
     }
 
     /// The first and the last record, if their content is lost.

@@ -186,7 +186,12 @@ impl Catalog {
             knows: keys.known_to(key).into_iter().filter(|other| other != key).map(str::to_owned).collect(),
             cannot_read: periods.iter().filter(|list| !keys.can_read(key, list)).map(|list| list.to_vec()).collect(),
         };
-        let mut all: Vec<KeyAccess> = self.named_keys(keys).into_iter().map(access).collect();
+        let mut all: Vec<KeyAccess> = self
+            .named_keys(keys)
+            .into_iter()
+            .filter(|key| *key != crate::encryption::UNKNOWN_KEY)
+            .map(access)
+            .collect();
         all.sort_by_key(|one| (!one.is_recipient, one.is_removed));
         all
     }

@@ -93,13 +93,45 @@ pub struct Drilled {
     pub ok: bool,
     /// Recovery point: how far the restored state was behind the source when the drill began, in milliseconds.
     pub rpo_ms: u64,
-    /// Recovery time: milliseconds until the restored store served requests.
+    /// Recovery time: the estimated milliseconds of a restore. Records of 0.3.0 and earlier leave out the objects.
     pub rto_ms: u64,
     /// The comparisons made and their results, as text.
     pub detail: String,
     /// Where the next drill continues to compare the archive with the running Milvus.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub turn: Option<ComparisonTurn>,
+    /// What the drill has tested; absent in records of 0.3.0 and earlier.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scope: Option<DrillScope>,
+}
+
+/// The subject and the depth of a drill.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DrillScope {
+    /// The timeline of the restored revision.
+    pub timeline: TimelineId,
+    /// Whether the newest point in time was asked for.
+    pub is_newest: bool,
+    /// The optional checks that have passed, or, if the drill has failed, those that have failed.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub checks: BTreeSet<DrillCheck>,
+    /// The size of the objects in the archive at that time, in bytes.
+    pub archive_bytes: u64,
+}
+
+/// A check that a drill makes only on request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DrillCheck {
+    /// Every object was read.
+    ReadData,
+    /// The user's command was run.
+    Command,
+    /// A Milvus was started.
+    Milvus,
+    /// A check of a later release.
+    #[serde(other)]
+    Other,
 }
 
 /// What each drill passes on to the next about its comparison with the running Milvus.
@@ -112,6 +144,36 @@ pub struct ComparisonTurn {
 }
 
 impl Drilled {
+    /// Whether it has tested the newest point in time. Records of earlier releases are taken to have done so.
+    pub fn is_of_newest(&self) -> bool {
+        self.scope.as_ref().is_none_or(|scope| scope.is_newest)
+    }
+
+    /// See [`DrillScope::checks`].
+    pub fn checks(&self) -> impl Iterator<Item = DrillCheck> {
+        self.scope.iter().flat_map(|scope| scope.checks.iter().copied())
+    }
+
+    /// Whether the user may dismiss its failure: they have chosen its point in time, or a check whose command may be wrong.
+    pub fn can_be_acknowledged(&self) -> bool {
+        !self.is_of_newest() || self.checks().any(|check| check != DrillCheck::ReadData)
+    }
+
+    /// Whether its result replaces that of a failed drill: it has the same subject, and has made the failed checks.
+    pub(crate) fn repeats(&self, failed: &Self) -> bool {
+        let point = |drill: &Self| (drill.scope.as_ref().map(|scope| scope.timeline), drill.revision);
+        let is_same_subject = if failed.is_of_newest() { self.is_of_newest() } else { point(self) == point(failed) };
+        let has_checks = failed.checks().all(|check| self.checks().any(|own| own == check));
+        // a failed check can be acknowledged, so it must not replace a failure that cannot
+        let is_as_lasting = self.ok || !self.can_be_acknowledged() || failed.can_be_acknowledged();
+        is_same_subject && has_checks && is_as_lasting
+    }
+
+    /// The estimated time of a restore with its objects; `None` after a failure, and in records without that estimate.
+    pub fn restore_time_ms(&self) -> Option<u64> {
+        (self.ok && self.scope.is_some()).then_some(self.rto_ms)
+    }
+
     /// The recovery point; `None` if the drill failed before it was known. The record then has 0.
     pub fn measured_rpo_ms(&self) -> Option<u64> {
         (self.ok || self.rpo_ms > 0).then_some(self.rpo_ms)

@@ -162,12 +162,20 @@ pub struct RowsStopped {
     /// Whether the log ends because Milvus was upgraded to the streaming service, which loses no message.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_upgrade: bool,
+    /// Whether the log ends because the archive is damaged, which says nothing about Milvus or its queue.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_damage: bool,
 }
 
 impl RowsStopped {
-    /// For any cause but an upgrade.
+    /// For a log that cannot be continued because one of its own files is unusable.
+    pub fn by_damage() -> Self {
+        Self { is_damage: true, ..Self::new(RowStop::Lost, "a file of the row log is damaged or missing") }
+    }
+
+    /// For any other cause but an upgrade.
     pub fn new(kind: RowStop, cause: impl Into<String>) -> Self {
-        Self { kind, cause: cause.into(), is_upgrade: false }
+        Self { kind, cause: cause.into(), is_upgrade: false, is_damage: false }
     }
 }
 

@@ -55,9 +55,14 @@ impl RowLogs {
 impl RowLog {
     /// The log as [`CopiedItem::RowLog`](crate::record::CopiedItem::RowLog) has it.
     pub(crate) fn without_files(&self) -> Self {
-        let Self { start, mark, channels, lost, is_upgraded, .. } = self;
-        let (start, mark, channels, lost) = (start.clone(), mark.clone(), channels.clone(), lost.clone());
-        Self { start, files: Vec::new(), mark, channels, lost, is_upgraded: *is_upgraded }
+        Self {
+            start: self.start.clone(),
+            files: Vec::new(),
+            mark: self.mark.clone(),
+            channels: self.channels.clone(),
+            lost: self.lost.clone(),
+            ..*self
+        }
     }
 
     /// The positions of the files that have any part of `file`.

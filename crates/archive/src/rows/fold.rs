@@ -31,7 +31,7 @@ impl RowLogs {
         if self.logs.last().is_none_or(|log| log.start != cut.log) {
             let (start, mark) = (cut.log.clone(), RowMark::default());
             let (files, channels) = (Vec::new(), Vec::new());
-            self.logs.push(RowLog { start, files, mark, channels, lost: None, is_upgraded: false });
+            self.logs.push(RowLog { start, files, mark, channels, lost: None, is_upgraded: false, is_damaged: false });
         }
         let Some(log) = self.logs.last_mut() else { return };
         if cut.mark.until_ms != log.mark.until_ms {
@@ -59,7 +59,9 @@ impl RowLogs {
 
     pub(crate) fn stop(&mut self, stopped: &RowsStopped) {
         if let Some(log) = self.logs.last_mut().filter(|log| stopped.kind == RowStop::Lost && log.lost.is_none()) {
-            (log.lost, log.is_upgraded) = (Some(stopped.cause.clone()), stopped.is_upgrade);
+            log.lost = Some(stopped.cause.clone());
+            log.is_upgraded = stopped.is_upgrade;
+            log.is_damaged = stopped.is_damage;
         }
         self.stopped = Some(stopped.clone());
     }

@@ -21,6 +21,12 @@ pub use self::verdict::{RowGap, RowProtection, RowSpan, RowVerdict};
 use crate::ids::{LivedMillis, Revision, Seq, UnixMillis};
 use crate::record::{RowFile, RowLogStart, RowMark, RowStop, RowsStopped};
 
+/// The causes with which releases up to 0.3.0 have ended a row log because the archive was damaged.
+const DAMAGE_IN_OLD_RECORDS: [&str; 2] = [
+    "a file of the row log is damaged or missing",
+    "the catalog was rebuilt, and has the row log only up to its last checkpoint",
+];
+
 /// The row logs of a timeline.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RowLogs {
@@ -48,6 +54,9 @@ pub struct RowLog {
     /// Whether that is an upgrade of Milvus.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_upgraded: bool,
+    /// Whether that is damage of the archive.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_damaged: bool,
 }
 
 /// A file of a row log.
@@ -106,6 +115,11 @@ impl RowLogs {
 }
 
 impl RowLog {
+    /// Whether the log has ended because the archive was damaged. That says nothing about Milvus or its queue.
+    pub(crate) fn has_ended_by_damage(&self) -> bool {
+        self.is_damaged || self.lost.as_deref().is_some_and(|cause| DAMAGE_IN_OLD_RECORDS.contains(&cause))
+    }
+
     /// The types of queue from which it has messages, beginning with the first.
     pub fn queues(&self) -> impl Iterator<Item = &str> {
         [&self.start.queue].into_iter().chain(&self.mark.other_queues).map(String::as_str)

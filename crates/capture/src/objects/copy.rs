@@ -7,7 +7,7 @@ use bytes::Bytes;
 use eyrie_archive::names::{self, Encoding, Nonce, PackId, Packed, Version};
 use eyrie_archive::record::Stored;
 use eyrie_archive::{Entry, FileHash, HashKind, LivedMillis, Sha256, SourcePath, StoredPath};
-use eyrie_milvus::file_ends::{END_LEN, FileEnd, is_zeroed, parse_log_path};
+use eyrie_milvus::file_ends::{END_LEN, FileEnd, ends_with_zeros, is_zeroed, marks_its_end, parse_log_path};
 use eyrie_milvus::rebuild::is_derived;
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{Bucket, ByteRange, CopyCheck, Created, Reading, Stat, Written};
@@ -135,19 +135,30 @@ impl Copier {
         Ok(CopyResult { copied: vec![copied], document, unstored: None, is_cut })
     }
 
-    /// An archived file of the stated size is trusted, so a log of zeros must not become one.
+    /// An archived file of the stated size is trusted, so a file with zeros in place of its beginning or its end must not become one.
     async fn refuse_zeroed(&self, path: &str, mut reading: Reading) -> Result<Reading, CopyFault> {
+        let len = reading.len;
+        // A small file is held in memory anyway.
+        let wanted_len = if len <= SMALL_OBJECT_LEN_MAX { len } else { END_LEN as u64 };
         let mut parts = Vec::new();
         let mut head: Vec<u8> = Vec::new();
-        while (head.len() as u64) < reading.len.min(END_LEN as u64)
+        while (head.len() as u64) < wanted_len
             && let Some(part) = reading.bytes.try_next().await.map_err(|error| self.classify(path, error))?
         {
-            head.extend(part.iter().take(END_LEN));
+            head.extend_from_slice(&part);
             parts.push(Ok(part));
         }
 
-        if is_zeroed(path, &head) {
-            return Err(CopyFault::Missed(Miss::Cut(reading.len)));
+        let has_zeroed_end = if !marks_its_end(path, &head) {
+            false
+        } else if head.len() as u64 >= len {
+            ends_with_zeros(&head)
+        } else {
+            let tail = self.from.read_part(self.locate(path), len - END_LEN as u64..len).await;
+            ends_with_zeros(&tail.map_err(|error| self.classify(path, error))?)
+        };
+        if has_zeroed_end || is_zeroed(path, &head) {
+            return Err(CopyFault::Missed(Miss::Cut(len)));
         }
         Ok(Reading { bytes: futures::stream::iter(parts).chain(reading.bytes).boxed(), ..reading })
     }

@@ -412,7 +412,7 @@ impl Follower {
         self.searched.clear();
         self.checked.clear();
         self.reported = None;
-        self.send(RecordBody::RowsStopped(RowsStopped { kind: RowStop::Lost, cause, is_upgrade })).await
+        self.send(RecordBody::RowsStopped(RowsStopped { is_upgrade, ..RowsStopped::new(RowStop::Lost, cause) })).await
     }
 
     /// Reports a failure once it has lasted so long. A queue that Milvus has left is given up.

@@ -5,6 +5,7 @@ pub mod batcher;
 pub(crate) mod begin;
 pub(crate) mod collections;
 pub mod commands;
+pub mod continuity;
 mod fulls;
 mod idle;
 mod inline;

@@ -33,7 +33,7 @@ impl Run<'_> {
     /// Requests a full snapshot if damage cuts off the newest revision: no later one could be restored without it.
     fn replace_damaged_chain(&mut self, protection: &Protection) {
         let lost = protection.newest.as_ref().and_then(|newest| newest.lost.as_ref());
-        let Some(cause @ Cause::Damaged { .. }) = lost else { return };
+        let Some(cause @ (Cause::Damaged { .. } | Cause::RecordsLost)) = lost else { return };
         let is_under_way = self.full_wanted || self.is_taking_full() || self.full_failed_at.is_some();
         if !is_under_way && self.goal.is_none() {
             self.backup.reporter.warn(format!("{cause}; taking a new full snapshot"));

@@ -89,7 +89,7 @@ impl Run<'_> {
         let may_be_broken = !self.rows.is_started || catalog.damaged().next().is_some();
         if may_be_broken && catalog.is_row_log_broken() {
             self.rows = RowTasks::default();
-            self.stop_rows(RowsStopped::new(RowStop::Lost, "a file of the row log is damaged or missing")).await?;
+            self.stop_rows(RowsStopped::by_damage()).await?;
         }
         if !std::mem::replace(&mut self.rows.is_started, true) {
             self.start_follower().await?;

@@ -1,8 +1,9 @@
-//! `acknowledge`: confirms that the source is meant to be without what it has lost.
+//! `acknowledge`: accepts the findings that no repair can close, or a standing risk.
 
-use eyrie_agent::alarms::{Problem, WrongRows};
+use eyrie_agent::assessment::describe;
+use eyrie_archive::assessment::{Evidence, Finding, Limits, assess};
 use eyrie_archive::record::{Acknowledged, CheckState};
-use eyrie_archive::{Protection, RecordBody};
+use eyrie_archive::{RecordBody, UnixMillis};
 use eyrie_capture::maintenance::requests;
 use eyrie_repository::Result;
 use serde_json::json;
@@ -14,6 +15,9 @@ use super::{DONE, Output};
 pub(super) struct Acknowledge {
     #[command(flatten)]
     settings: Settings,
+    /// Accept only that the archive would be lost together with Milvus's disk or server
+    #[arg(long)]
+    shared_place: bool,
     #[command(flatten)]
     pub(super) output: Output,
 }
@@ -21,41 +25,48 @@ pub(super) struct Acknowledge {
 impl Acknowledge {
     pub(super) async fn run(self) -> Result<i32> {
         let (_, archive) = self.settings.archive()?;
-        let protection = archive.read_catalog().await?.catalog.protection();
+        if self.shared_place {
+            requests::record(&archive, vec![RecordBody::Acknowledged(Acknowledged::SHARED_PLACE)]).await?;
+            let text = "Acknowledged: the archive may be lost together with Milvus. This warning is no longer shown.\n";
+            self.output.print(&json!({"event": "acknowledged", "shared_place": true}), text);
+            return Ok(DONE);
+        }
+
+        let reading = archive.read_catalog().await?;
+        let mut findings = assess(&Evidence::of(&reading), &Limits::default(), UnixMillis::now()).findings;
+        findings.retain(Finding::can_be_acknowledged);
+        let protection = reading.catalog.protection();
         if let Some(newest) = &protection.newest
-            && (protection.loss.is_some() || !protection.unnamed.is_empty() || !list_wrong_rows(&protection).is_empty())
+            && !findings.is_empty()
         {
-            let seen = Acknowledged { timeline: newest.timeline, revision: newest.revision };
+            let seen =
+                Acknowledged { timeline: newest.timeline, revision: newest.revision, accepts_shared_place: false };
             requests::record(&archive, vec![RecordBody::Acknowledged(seen)]).await?;
         }
 
         let checks: Vec<_> =
             protection.write_checks.iter().filter(|check| check.state != CheckState::Waiting).collect();
+        let codes: Vec<&str> = findings.iter().map(Finding::code).collect();
         let event = json!({
             "event": "acknowledged", "loss": protection.loss, "unnamed": protection.unnamed,
-            "segment_faults": protection.segment_faults, "write_checks": checks,
+            "segment_faults": protection.segment_faults, "write_checks": checks, "findings": codes,
         });
-        self.output.print(&event, &describe(protection));
+        self.output.print(&event, &describe_all(&findings));
         Ok(DONE)
     }
 }
 
-/// A check that still waits for Milvus cannot be acknowledged.
-fn list_wrong_rows(protection: &Protection) -> Vec<String> {
-    WrongRows::list(protection).iter().filter(|wrong| !wrong.is_waiting()).map(ToString::to_string).collect()
-}
-
-fn describe(protection: Protection) -> String {
-    let wrong = list_wrong_rows(&protection);
-    let Protection { loss, unnamed, .. } = protection;
-    let unnamed = (!unnamed.is_empty()).then(|| Problem::Unnamed(unnamed).to_string());
-    let losses: Vec<String> = loss.iter().map(ToString::to_string).chain(unnamed).chain(wrong).collect();
-    if losses.is_empty() {
+fn describe_all(findings: &[Finding]) -> String {
+    if findings.is_empty() {
         return "The source has lost nothing that needs to be acknowledged.\n".into();
     }
+    let sentences = findings.iter().map(|finding| match finding {
+        Finding::SourceLost { loss, .. } => loss.to_string(),
+        _ => describe(finding),
+    });
     format!(
         "Acknowledged: {}.\nThe alarm is cleared, and the points in time before the loss can now expire as usual. A \
          new loss raises the alarm again.\n",
-        losses.join("; ")
+        sentences.collect::<Vec<_>>().join("; ")
     )
 }

@@ -1,29 +1,37 @@
-//! `check`: the verdict on the newest point in time and its age, as an exit code for monitoring.
+//! `check`: whether the newest point in time can be restored, and Milvus is well, as an exit code for monitoring.
 
-use eyrie_agent::alarms::{CheckLimits, MOVED_ADVICE, Problem, UNNAMED_ADVICE, WrongRows, find_problems};
+use eyrie_agent::assessment::{Advisor, Examination, SharedPlace, ShownWarning, describe, limits_with_age};
+use eyrie_archive::assessment::{Answer, Assessment, Finding, Judge, Limits, StoreFault, assess};
 use eyrie_archive::{Catalog, Period, Protection, UnixMillis};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_repository::Archive;
 use eyrie_repository::config::Config;
-use eyrie_repository::receipt::{UnfollowedRestore, find_unfollowed_restore};
 use eyrie_restore::live::names::CollectionNames;
-use eyrie_text::{add_typed_flags, command};
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::protection::quote;
 use super::settings::Settings;
-use super::{DONE, Exit, FAILED, OrExit, Output, protection};
+use super::{DONE, Exit, OrExit, Output, protection};
 use crate::output::out;
-
-/// The first word of the output if the backup works, and only waits for a restored Milvus.
-const WAITING: &str = "WAITING";
-/// The first words if the store may have a receipt that this command cannot see.
-const ARCHIVE_ONLY: &str = "OK for the archive only";
 
 #[derive(clap::Args)]
 pub(super) struct Check {
     #[command(flatten)]
     settings: Settings,
+    #[command(flatten)]
+    ages: AgeFlags,
+    /// Do not read the configured store, for a monitor that cannot reach it
+    #[arg(long)]
+    archive_only: bool,
+    #[command(flatten)]
+    output: Output,
+    /// For `init`: succeed while the backup only waits for a restored Milvus, and omit a plain OK
+    #[arg(long, hide = true)]
+    for_init: bool,
+}
+
+/// The allowed loss.
+#[derive(clap::Args)]
+pub(super) struct AgeFlags {
     /// Fail if the newest restorable point in time is older than this period, such as 90s or 26h [default:
     /// agent.healthy-lag-secs]
     #[arg(long, value_name = "PERIOD")]
@@ -32,137 +40,132 @@ pub(super) struct Check {
     /// confirming that they are safe takes 80s
     #[arg(long, value_name = "PERIOD")]
     max_row_age: Option<Period>,
-    #[command(flatten)]
-    output: Output,
-    /// For `init`: succeed while the backup only waits for a restored Milvus, and omit a plain OK
-    #[arg(long, hide = true)]
-    for_init: bool,
+}
+
+impl AgeFlags {
+    /// The limits of the configuration, with these flags.
+    pub(super) fn limits(&self, config: &Config) -> Limits {
+        let configured = limits_with_age(config);
+        let max_age_ms = self.max_age.map(Period::millis).or(configured.max_age_ms);
+        Limits { max_age_ms, max_row_age: self.max_row_age, ..configured }
+    }
 }
 
 impl Check {
     pub(super) async fn run(self) -> Exit {
-        let (config, archive) = self.settings.archive().or_refuse(self.output)?;
-        let reading = archive.read_recent_catalog().await.or_refuse(self.output)?;
-
+        let (mut config, archive) = self.settings.archive().or_refuse(self.output)?;
+        if self.archive_only {
+            config.source.endpoints.clear();
+        }
+        let mut examination = Examination::of_archive(&archive).await.or_refuse(self.output)?;
         let now = UnixMillis::now();
-        let unusable = archive.probe(&reading.catalog).await.or_refuse(self.output)?;
-        let verdict = protection::read(&archive, &reading.catalog).await;
-        let limits = CheckLimits { max_age: self.max_age, max_row_age: self.max_row_age };
-        let mut found = find_problems(&config, (&reading, &verdict), limits, now);
-        found.extend(unusable.clone().map(Problem::FilesUnusable));
-        found.iter_mut().for_each(complete_commands);
-        // a recovery usually takes longer than the limit of the age
-        let is_only_old =
-            found.iter().all(|problem| matches!(problem, Problem::Behind { .. } | Problem::RowsBehind(_)));
-        let is_archive_only = is_only_old && !look_for_restore(&config, &archive, &reading.catalog, &mut found).await;
-        let problems: Vec<String> = found.iter().map(ToString::to_string).collect();
+        examination.add_store(&config, &archive).await;
+        let assessment = assess(&examination.evidence, &self.ages.limits(&config), now);
 
-        let (catalog, advisor) = (&reading.catalog, self.settings.advisor(Some(&reading.catalog)));
+        let catalog = examination.catalog().expect("the archive was read");
+        let advisor = self.settings.advisor(Some(catalog));
+        let verdict = protection::read(&archive, catalog).await;
+        let risk = ShownWarning::of_shared_place(SharedPlace::of_all_copies(&config), catalog);
+
+        let mut page = String::new();
         // the verdict is only that of the catalog
-        let mut text =
-            if unusable.is_some() { String::new() } else { protection::text(&verdict, catalog, now, &advisor) };
-        text.extend(explain_delay(&config, &found, now));
-        text.extend(found.iter().filter_map(advise).map(|next| format!("Next: {next}.\n")));
-        let mut lost_writes = WrongRows::list(&verdict);
-        lost_writes.retain(|wrong| matches!(wrong, WrongRows::Queue(_)));
-        for lost in &lost_writes {
-            text += &format!("WARNING: {lost}.\n  Next: {}.\n", lost.advise(quote));
+        if !assessment.findings.iter().any(protection::is_unrecorded_damage) {
+            page += &protection::text(&verdict, catalog, now, advisor);
         }
-        let queue_loss = eyrie_agent::recovery::find_queue_loss(&reading.catalog);
-        if let Some((until, cause)) = &queue_loss {
-            text += &format!(
-                "Warning: the message queue lost messages after {until}: {cause}.\n  Next: check that Milvus has the \
-                 rows written around that time. A restore with --at {until} has all writes up to then, and none \
-                 after.\n"
-            );
+        page.extend(explain_delay(&config, &assessment, now));
+        page += &list_next_steps(&assessment, advisor);
+        // `init` has its own warning
+        page.extend(risk.iter().filter(|_| !self.for_init).map(ToString::to_string));
+        let answer = assessment.answer_for(Judge::Check);
+        if !(self.for_init && answer == Answer::Yes) {
+            page = format!("{}\n{page}", write_headline(&assessment));
         }
-        let headline = match &found[..] {
-            [] if !lost_writes.is_empty() => "WARNING: the backup works, but Milvus's queue has lost writes".to_owned(),
-            [] if is_archive_only && reading.catalog.replica().is_some() => {
-                format!("{ARCHIVE_ONLY}: a replica does not show whether Milvus was restored")
-            }
-            [] if is_archive_only => format!("{ARCHIVE_ONLY}: the metadata store cannot be read"),
-            [] if queue_loss.is_some() => "OK, but the row log has a gap; Milvus may have lost writes".to_owned(),
-            [] => "OK".to_owned(),
-            [Problem::WrongRows(wrong)] if wrong.is_waiting() => format!("{WAITING}: {wrong}"),
-            _ => format!("FAILED: {}", problems.join("; ")),
-        };
-        let is_waiting = matches!(&found[..], [Problem::WrongRows(wrong)] if wrong.is_waiting());
-        let is_plain = found.is_empty() && lost_writes.is_empty() && !is_archive_only && queue_loss.is_none();
-        let page = if self.for_init && is_plain { text } else { format!("{headline}\n{text}") };
-        let names = read_names(&config, &reading.catalog, &page).await.unwrap_or_default();
+
+        let names = read_names(&config, catalog, &page).await.unwrap_or_default();
         match self.output {
             Output::Json => {
-                let mut value = protection::machine(&verdict, now);
-                value["ok"] = problems.is_empty().into();
-                value["problems"] = json!(problems);
-                value["archive_only"] = is_archive_only.into();
-                value["lost_writes"] = lost_writes.iter().map(ToString::to_string).collect();
-                if let Some((until, cause)) = queue_loss {
-                    value["queue_loss"] = json!({"after_ms": until, "cause": cause});
+                let mut value = to_json(&assessment, &verdict, now);
+                value["warnings"] = json!(Vec::from_iter(risk));
+                if self.archive_only || catalog.replica().is_some() {
+                    value["archive_only"] = true.into();
                 }
+                protection::add_assessment(&mut value, &assessment, advisor);
                 names.fill_in_json(&mut value);
                 out(&format!("{value}\n"));
             }
             Output::Text => out(&fill_in_names(&page, &verdict, &names)),
         }
-        Ok(if problems.is_empty() || (self.for_init && is_waiting) { DONE } else { FAILED })
+
+        let is_installed = assessment.findings_for(Judge::Check).all(is_beyond_init);
+        Ok(if self.for_init && is_installed { DONE } else { answer.exit_code() })
     }
 }
 
-/// The archive stores commands without the user's flags.
-fn complete_commands(problem: &mut Problem) {
-    if let Problem::DrillFailed { detail, .. } = problem {
-        *detail = add_typed_flags(detail);
+fn write_headline(assessment: &Assessment) -> String {
+    let problems = list_problems(assessment).join("; ");
+    match assessment.answer_for(Judge::Check) {
+        Answer::Yes => "OK".to_owned(),
+        Answer::Unknown => format!("UNKNOWN: {problems}"),
+        Answer::No if assessment.findings_for(Judge::Check).all(Finding::is_waiting) => format!("WAITING: {problems}"),
+        Answer::No => format!("FAILED: {problems}"),
+    }
+}
+
+fn list_problems(assessment: &Assessment) -> Vec<String> {
+    assessment.findings_for(Judge::Check).map(describe).collect()
+}
+
+/// The steps that the verdict does not have, and the findings on which the exit code does not depend.
+fn list_next_steps(assessment: &Assessment, advisor: Advisor) -> String {
+    let mut lines: Vec<String> = Vec::new();
+    for finding in assessment.findings.iter().filter(|finding| !protection::is_in_text(finding)) {
+        let next = advisor.advise(finding);
+        let line = if finding.concerns(Judge::Check) {
+            format!("Next: {next}.\n")
+        } else {
+            format!("Warning: {}.\n  Next: {next}.\n", describe(finding))
+        };
+        if !lines.contains(&line) {
+            lines.push(line);
+        }
+    }
+    lines.concat()
+}
+
+fn to_json(assessment: &Assessment, verdict: &Protection, now: UnixMillis) -> Value {
+    let mut value = protection::machine(verdict, now);
+    value["ok"] = (assessment.answer_for(Judge::Check) == Answer::Yes).into();
+    value["problems"] = json!(list_problems(assessment));
+    value["archive_only"] = false.into();
+
+    let mut lost_writes = Vec::new();
+    for finding in &assessment.findings {
+        match finding {
+            Finding::Store(StoreFault::Unreadable(_)) => value["archive_only"] = true.into(),
+            Finding::WritesUnconfirmed(check) if !check.is_of_restore() => lost_writes.push(describe(finding)),
+            Finding::QueueGap { after_ms, cause, .. } => {
+                value["queue_loss"] = json!({"after_ms": after_ms, "cause": cause})
+            }
+            _ => {}
+        }
+    }
+    value["lost_writes"] = lost_writes.into();
+    value
+}
+
+/// Whether `init` goes on in spite of a finding: it runs a drill next, and shows the agent's alarms about Milvus's writes.
+fn is_beyond_init(finding: &Finding) -> bool {
+    match finding {
+        Finding::WritesUnconfirmed(check) => finding.is_waiting() || !check.is_of_restore(),
+        Finding::QueueGap { .. } | Finding::KeyUnknown => true,
+        _ => false,
     }
 }
 
 /// A line on the agent's progress, if a long copy is why the archive is not current.
-fn explain_delay(config: &Config, found: &[Problem], now: UnixMillis) -> Option<String> {
-    found.iter().find(|problem| matches!(problem, Problem::NeverBackedUp | Problem::Behind { .. }))?;
+fn explain_delay(config: &Config, assessment: &Assessment, now: UnixMillis) -> Option<String> {
+    assessment.findings.iter().find(|finding| matches!(finding, Finding::NeverBackedUp | Finding::Behind { .. }))?;
     eyrie_agent::describe_backlog(config, now).map(|sentence| format!("{sentence}\n"))
-}
-
-/// Adds the problem of a restore, or a loss, that no backup has followed. Returns whether such a restore would have shown.
-async fn look_for_restore(config: &Config, archive: &Archive, catalog: &Catalog, found: &mut Vec<Problem>) -> bool {
-    match find_unfollowed_restore(config, archive, catalog).await {
-        UnfollowedRestore::Found => found.push(Problem::RestoreNotFollowed),
-        UnfollowedRestore::BesideOtherStore => found.push(Problem::StoreNotRestored),
-        UnfollowedRestore::StoreIsOlder => found.push(Problem::StoreIsOlder),
-        UnfollowedRestore::None => {}
-        UnfollowedRestore::Unknown => return false,
-    }
-    true
-}
-
-/// The next step, unless the verdict has it.
-fn advise(problem: &Problem) -> Option<String> {
-    Some(match problem {
-        Problem::Unnamed(_) => format!("{UNNAMED_ADVICE} {}", quote(command!("acknowledge"))),
-        Problem::FilesUnusable(files) => files.advise(quote),
-        Problem::MilvusMoved(_) => MOVED_ADVICE.to_owned(),
-        Problem::WrongRows(wrong) => wrong.advise(quote),
-        Problem::RestoreNotFollowed => format!(
-            "start the metadata store and the agent, or run {} if you use no agent. If etcd runs inside Milvus, start \
-             Milvus",
-            quote(command!("take").on_named_archive())
-        ),
-        Problem::StoreNotRestored => {
-            "do not start Milvus yet. Stop this metadata store, and start it on the data directory that the restore \
-             has written"
-                .to_owned()
-        }
-        Problem::StoreIsOlder => format!(
-            "do not start Milvus on this store, and check its data directory and its address. If the data is lost, run \
-             {}. If you have restored an earlier state on purpose, start the agent, or run {}",
-            quote(command!("recover")),
-            quote(command!("take").on_named_archive())
-        ),
-        Problem::DrillFailed { .. } => {
-            format!("fix the cause of the failed drill, then run {}", quote(command!("drill")))
-        }
-        _ => return None,
-    })
 }
 
 /// Keeps the note on encrypted names only if an ID remains.

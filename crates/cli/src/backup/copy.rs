@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use eyrie_agent::assessment::quote;
 use eyrie_basics::UnixMillis;
 use eyrie_capture::maintenance::replica::{Copier, CopyReport};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
@@ -11,7 +12,6 @@ use eyrie_repository::{Archive, Error, ErrorKind, Result};
 use eyrie_text::{byte_size, command};
 use serde_json::json;
 
-use super::protection::quote;
 use super::settings::{Settings, other_bucket};
 use super::{DONE, Exit, FAILED, OrExit, Output, conclude, invalid, protection};
 use crate::progress::Progress;

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use eyrie_agent::assessment::limits_without_age;
 use eyrie_agent::drill::{self, DrillRequest, MilvusCommand};
 use eyrie_archive::PointInTime;
 use eyrie_object_storage::bucket::{Bucket, BucketUrl, SecretSource};
@@ -39,6 +40,8 @@ The command of --milvus must run Milvus in the foreground. It gets all settings 
 (ETCD_ENDPOINTS, MINIO_ADDRESS, PROXY_PORT, ...), and as the files milvus.env and user.yaml in $EYRIE_OPENED:
 
   eyrie backup drill --config eyrie.yaml --milvus 'milvus run standalone'
+
+A failed drill stays a finding until a drill of the same point in time passes the check that has failed.
 
 Exit code: 0 the backup can be restored, 1 the test found a problem (see the output), 2 nothing was tested.")]
 pub(super) struct Drill {
@@ -127,6 +130,8 @@ impl Drill {
             compare_with: (is_newest && is_own_archive && config.milvus.is_some()).then(|| config.clone()),
             milvus: self.milvus.clone().map(|command| MilvusCommand { command, login }),
             point,
+            is_of_newest: is_newest,
+            limits: limits_without_age(&config),
             read_data: self.read_data,
             objects_to: self.objects_to(&config)?,
             command: self.command.clone(),

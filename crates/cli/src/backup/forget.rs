@@ -1,5 +1,6 @@
 //! `forget`: deletes a point in time or a timeline, whatever the retention policy says.
 
+use eyrie_agent::assessment::quote;
 use eyrie_archive::retention::ForgetPlan;
 use eyrie_archive::{Revision, TimelineId};
 use eyrie_capture::maintenance::expire::Deleted;
@@ -9,7 +10,6 @@ use eyrie_repository::wording::plural;
 use eyrie_text::command;
 use serde_json::json;
 
-use super::protection::quote;
 use super::settings::Settings;
 use super::{DONE, FAILED, Output, invalid};
 

@@ -1,5 +1,6 @@
 //! `hold` and `release`: keep a point in time under a label, whatever the retention policy says.
 
+use eyrie_agent::assessment::quote;
 use eyrie_archive::holds::{Held, Label, Released};
 use eyrie_archive::rows::RowVerdict;
 use eyrie_archive::{Catalog, PointInTime, RecordBody, Verdict};
@@ -8,7 +9,6 @@ use eyrie_repository::{Error, ErrorKind, Result};
 use eyrie_text::command;
 use serde_json::{Value, json};
 
-use super::protection::quote;
 use super::settings::{PointFlags, Settings};
 use super::{DONE, FAILED, Output, invalid};
 

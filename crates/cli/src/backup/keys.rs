@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use eyrie_agent::assessment::quote;
 use eyrie_archive::keys::{KeyAccess, KeyPlan};
 use eyrie_capture::maintenance::keys::{self, KeyChange};
 use eyrie_object_storage::crypto::Recipients;
@@ -10,7 +11,6 @@ use eyrie_repository::{Archive, Result};
 use eyrie_text::command;
 use serde_json::{Value, json};
 
-use super::protection::quote;
 use super::settings::{Settings, identities};
 use super::{DONE, Exit, FAILED, Output, conclude, invalid};
 

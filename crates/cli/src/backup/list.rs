@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use eyrie_agent::assessment::assess_without_age;
+use eyrie_archive::assessment::{Evidence, Judge};
 use eyrie_archive::rows::{RowSpan, RowVerdict};
 use eyrie_archive::{
     Catalog, Installation, Installations, MissingData, PointInTime, Reading, RevisionPoint, RevisionRange, Timeline,
@@ -17,7 +19,7 @@ use serde_json::json;
 
 use super::settings::Settings;
 use super::show::archived_text;
-use super::{DONE, Exit, FAILED, OrExit, Output, hold, protection};
+use super::{Exit, FAILED, OrExit, Output, hold, protection};
 use crate::milvus_backup::list;
 use crate::output::out;
 
@@ -45,9 +47,12 @@ impl List {
         };
         let installed = installed(&archive, &reading.catalog).await;
         let verdict = protection::read(&archive, &reading.catalog).await;
+        let assessment = assess_without_age(&config, &Evidence::of(&reading));
+        let advisor = self.settings.advisor(Some(&reading.catalog));
         match self.output {
             Output::Json => {
                 let mut all = machine(&reading);
+                protection::add_assessment(&mut all, &assessment, advisor);
                 all["protection"] = protection::machine(&verdict, UnixMillis::now());
                 all["holds"] = hold::machine(&reading.catalog);
                 all["outages"] = reading.catalog.timelines().flat_map(outages).collect();
@@ -64,8 +69,8 @@ impl List {
             }
             Output::Text => {
                 let mut page = text(&archive, &reading, &installed) + &hold::text(&reading.catalog);
-                let advisor = self.settings.advisor(Some(&reading.catalog));
-                page += &format!("\n{}", protection::text(&verdict, &reading.catalog, UnixMillis::now(), &advisor));
+                page += &format!("\n{}", protection::text(&verdict, &reading.catalog, UnixMillis::now(), advisor));
+                page += &protection::list_problems(&assessment, Judge::Backup, advisor, protection::is_in_text);
                 match &logical {
                     None => {}
                     Some(Ok((place, listed))) if listed.is_empty() => {
@@ -79,7 +84,7 @@ impl List {
                 out(&page);
             }
         }
-        Ok(if reading.damage.is_empty() && !matches!(logical, Some(Err(_))) { DONE } else { FAILED })
+        Ok(if matches!(logical, Some(Err(_))) { FAILED } else { assessment.answer_for(Judge::Backup).exit_code() })
     }
 }
 

@@ -1,12 +1,12 @@
 //! `migrate`: moves an archive to the newest format.
 
+use eyrie_agent::assessment::quote;
 use eyrie_archive::limits::FORMAT;
 use eyrie_capture::maintenance::migrate::migrate;
 use eyrie_repository::Result;
 use eyrie_text::command;
 use serde_json::json;
 
-use super::protection::quote;
 use super::settings::Settings;
 use super::{DONE, Output};
 

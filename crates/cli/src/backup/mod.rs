@@ -28,6 +28,7 @@ mod recover;
 mod restore;
 mod settings;
 mod show;
+mod status;
 pub(crate) mod take;
 mod undo;
 mod usage;
@@ -109,9 +110,8 @@ Common tasks:
                                    --bucket s3://milvus-bucket --recipient age1...
 
 Exit code: 0 success, 1 failed (recorded data is safe; run the command again), 2 nothing was done.
-For verify: 0 no damage, 1 damage found or the newest point in time is incomplete, 2 some or all files could not be checked.
-For heal: 0 no damage is left (with --dry-run: would be left), 1 damage is left, or the check is incomplete.
-For check: 0 the newest point in time is restorable and recent, 1 it is not, 2 the archive cannot be read."
+For status, check, take, list, verify and drill: 0 the backup is OK, 1 it is not, 2 that is not known.
+For heal: 0 no damage is left (with --dry-run: would be left), 1 damage is left, or the check is incomplete."
 )]
 pub(super) struct Arguments {
     #[command(subcommand)]
@@ -125,15 +125,17 @@ pub(super) struct Arguments {
 enum Command {
     /// Protect a running Milvus: install an agent with an encrypted archive, and test a restore
     Init(Box<init::Init>),
+    /// Show whether Milvus is protected, what a restore would lose, and what to do next; the same as `eyrie status`
+    Status(status::Status),
     /// Archive a full snapshot, all history since the last run and every required object, then exit
     Take(take::Take),
     /// Archive every change continuously, until Ctrl-C
     Tail(take::Writing),
     /// List what can be restored, and what cannot and why
     List(list::List),
-    /// Check that the newest point in time can be restored and is recent; for monitoring
+    /// Check that the newest point in time can be restored and is recent, and that Milvus is well; for monitoring
     Check(check::Check),
-    /// Confirm that you do not need dropped or lost collections any more, and clear their alarm
+    /// Accept a loss in Milvus, a drill that was wrong, or a standing risk, and clear its alarm
     Acknowledge(acknowledge::Acknowledge),
     /// Show a summary of the archive's contents
     Show(show::Show),
@@ -191,6 +193,12 @@ struct Keygen {
     /// File for the private key; it must not exist yet
     #[arg(value_name = "FILE")]
     file: PathBuf,
+}
+
+/// `eyrie status`, for the completion of a shell.
+pub(crate) fn status_command() -> clap::Command {
+    let all = <Arguments as clap::CommandFactory>::command();
+    all.find_subcommand("status").expect("it is one of the commands").clone()
 }
 
 /// Runs the command and returns the exit code.
@@ -262,6 +270,7 @@ impl Command {
             Self::Take(take) => take.run().await,
             Self::Tail(writing) => writing.tail().await,
             Self::List(list) => list.run().await,
+            Self::Status(status) => status.run().await,
             Self::Check(check) => check.run().await,
             Self::Acknowledge(acknowledge) => conclude(acknowledge.output, acknowledge.run().await),
             Self::Show(show) => show.run().await,
@@ -308,7 +317,8 @@ impl Command {
             | Self::List(_)
             | Self::Open(_)
             | Self::Recover(_)
-            | Self::Show(_) => Leasing::LateForViews,
+            | Self::Show(_)
+            | Self::Status(_) => Leasing::LateForViews,
             _ => Leasing::Strict,
         }
     }

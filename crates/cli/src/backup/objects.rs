@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use eyrie_agent::assessment::quote;
 use eyrie_archive::{Completeness, HashKind, Verdict};
 use eyrie_repository::Result;
 use eyrie_repository::archive::point_objects::PointObjects;
@@ -9,7 +10,6 @@ use eyrie_repository::wording::plural;
 use eyrie_text::{byte_size, command};
 use serde_json::json;
 
-use super::protection::quote;
 use super::settings::PointFlags;
 use super::{DONE, FAILED, Output, invalid};
 use crate::output::out;

@@ -1,12 +1,12 @@
 //! Displays the verdict on the newest point in time, in the same words for every command.
 
-use eyrie_archive::{Catalog, Completeness, Installations, MissingData, Protection, UnixMillis, Verdict};
-use eyrie_milvus::object::is_of_snapshot;
+use eyrie_agent::assessment::{Advisor, ShownFinding, describe};
+use eyrie_archive::assessment::{Assessment, EvidenceDepth, Finding, Judge};
+use eyrie_archive::{Catalog, Completeness, Installations, Protection, UnixMillis, Verdict};
 use eyrie_repository::Archive;
-
 use eyrie_repository::archive::point_in_time::format_at;
 use eyrie_repository::wording::duration;
-use eyrie_text::{ProposedCommand, command, command_name};
+use eyrie_text::{command, command_name};
 use serde_json::{Value, json};
 
 /// Follows a list that has IDs in the place of names.
@@ -17,43 +17,6 @@ pub(super) const ENCRYPTED_NAMES: &str = concat!(
 );
 /// Begins a further line below `rows:`.
 const ROWS_LINE: &str = "\n             ";
-
-/// What the advice on a new backup depends on.
-pub(super) struct Advisor {
-    /// The flags of this command name the source.
-    pub(super) has_source: bool,
-    /// An agent or a `tail` writes the archive, so `take` would be refused.
-    pub(super) is_backup_running: bool,
-    /// The archive is a replica, which `take` would turn into an archive of its own.
-    pub(super) is_replica: bool,
-}
-
-impl Advisor {
-    /// How the current state gets into the archive.
-    pub(super) fn archive_again(&self) -> String {
-        if self.is_replica {
-            return concat!(
-                "back up to the original archive of this replica, then run `",
-                command_name!("copy"),
-                "` on that archive"
-            )
-            .into();
-        }
-        if self.is_backup_running {
-            return format!(
-                "the running backup does this automatically. To see the result, run {}",
-                quote(command!("check"))
-            );
-        }
-        let source = if self.has_source { "" } else { ", with the --etcd and --bucket of your backup" };
-        format!("run {}{source}", quote(command!("take").on_named_archive()))
-    }
-}
-
-/// A command in a sentence.
-pub(super) fn quote(command: ProposedCommand) -> String {
-    format!("`{command}`")
-}
 
 /// The verdict on the present.
 pub(super) async fn read(archive: &Archive, catalog: &Catalog) -> Protection {
@@ -88,10 +51,10 @@ pub(super) fn machine(protection: &Protection, now: UnixMillis) -> Value {
 }
 
 /// The verdict as lines of text.
-pub(super) fn text(protection: &Protection, catalog: &Catalog, now: UnixMillis, advisor: &Advisor) -> String {
+pub(super) fn text(protection: &Protection, catalog: &Catalog, now: UnixMillis, advisor: Advisor) -> String {
     let Some(newest) = &protection.newest else { return "The current timeline has no full snapshot yet.\n".into() };
     let mut page = format!("The newest revision, {}, {newest}.\n", newest.revision);
-    if let Some(next) = advice(newest, advisor) {
+    if let Some(next) = advisor.advise_on_point(newest) {
         page += &format!("  Next: {next}.\n");
     }
     match &protection.restorable {
@@ -100,6 +63,33 @@ pub(super) fn text(protection: &Protection, catalog: &Catalog, now: UnixMillis, 
         None => page += "No revision of this timeline can be restored completely.\n",
     }
     page + &details(protection, catalog, now)
+}
+
+/// Whether the catalog, and so [`text`], does not know of this finding's files.
+pub(super) fn is_unrecorded_damage(finding: &Finding) -> bool {
+    matches!(finding, Finding::FilesDamaged(files) if files.depth == EvidenceDepth::Lookup)
+}
+
+/// Whether [`text`] has a finding with its next step.
+pub(super) fn is_in_text(finding: &Finding) -> bool {
+    matches!(finding, Finding::NewestIncomplete(_) | Finding::SourceLost { .. })
+}
+
+/// The findings that make `judge` fail, each with its next step, unless the output `has` them already.
+pub(super) fn list_problems(
+    assessment: &Assessment,
+    judge: Judge,
+    advisor: Advisor,
+    has: fn(&Finding) -> bool,
+) -> String {
+    let others = assessment.findings_for(judge).filter(|finding| !has(finding));
+    others.map(|finding| format!("Problem: {}.\n  Next: {}.\n", describe(finding), advisor.advise(finding))).collect()
+}
+
+/// Adds the answers and the findings to an object of JSON.
+pub(super) fn add_assessment(value: &mut Value, assessment: &Assessment, advisor: Advisor) {
+    value["answers"] = json!(assessment.answers);
+    value["findings"] = json!(ShownFinding::list(assessment, advisor));
 }
 
 /// What a restore would lose, which keys it needs, and a large loss at the source.
@@ -146,41 +136,6 @@ fn describe_unarchived_rows(installations: &Installations) -> &'static str {
     } else {
         "all (objects are not archived)"
     }
-}
-
-/// What makes a revision complete.
-pub(super) fn advice(verdict: &Verdict, advisor: &Advisor) -> Option<String> {
-    let again = advisor.archive_again();
-    Some(match (&verdict.lost, &verdict.lacks) {
-        (Some(_), _) => format!("take a new full snapshot: {again}"),
-        (None, None | Some(MissingData::NotKept)) => return None,
-        (None, Some(MissingData::NotMirroredYet)) => format!("copy the pending objects: {again}"),
-        (None, Some(MissingData::Hole { objects, .. })) if objects.is_empty() => {
-            format!(
-                "fix the cause, then back up again: {again}. With --partial, you can restore everything that is \
-                 archived"
-            )
-        }
-        (None, Some(MissingData::Hole { objects, .. })) if objects.iter().all(|path| is_of_snapshot(path.as_str())) => {
-            format!(
-                "put the objects back into Milvus's bucket, and the backup copies them. Until then, you can restore \
-                 all other objects with --partial. If the objects are lost, drop the Milvus snapshot that they belong \
-                 to (drop_snapshot). `{heal}` shows that snapshot and its collection",
-                heal = command!("heal --dry-run")
-            )
-        }
-        (None, Some(MissingData::Hole { .. })) => {
-            format!(
-                "put the objects back into Milvus's bucket, and the backup copies them. Until then, you can restore \
-                 all other objects with --partial. If the objects are lost, `{heal}` shows the repair that loses the \
-                 least data",
-                heal = command!("heal --dry-run")
-            )
-        }
-        (None, Some(MissingData::DamagedObjects { .. } | MissingData::DamagedIndex { .. })) => {
-            format!("run {}", quote(command!("verify --read-data --repair")))
-        }
-    })
 }
 
 fn unflushed(protection: &Protection) -> String {

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use eyrie_agent::assessment::quote;
 use eyrie_archive::{Catalog, Timeline};
 use eyrie_capture::maintenance::lost_catalog::{self, CatalogPlan};
 use eyrie_repository::Result;
@@ -10,7 +11,6 @@ use eyrie_repository::wording::plural;
 use eyrie_text::command;
 use serde_json::json;
 
-use super::protection::quote;
 use super::settings::Settings;
 use super::{DONE, FAILED, Output};
 
@@ -48,10 +48,10 @@ impl Rebuild {
         let event = json!({
             "event": if self.dry_run { "plan" } else { "rebuilt" }, "timelines": plan.catalog.spans(),
             "objects": (!self.dry_run).then(|| plan.catalog.totals()), "damaged": plan.damaged,
-            "unused_row_files": plan.unused_row_files,
+            "unused_row_files": plan.unused_row_files, "objects_for_other_keys": plan.unopened,
         });
         self.output.print(&event, &(self.describe_contents(&plan) + &self.describe_limits(&plan)));
-        Ok(if plan.damaged.is_empty() { DONE } else { FAILED })
+        Ok(if plan.damaged.is_empty() && plan.unopened == 0 { DONE } else { FAILED })
     }
 
     fn describe_contents(&self, plan: &CatalogPlan) -> String {
@@ -63,6 +63,13 @@ impl Rebuild {
             page += &format!("  {}\n", plural(plan.catalog.totals().objects, "object"));
         }
         page.extend(plan.damaged.iter().map(|damage| format!("  DAMAGE, left out: {damage}\n")));
+        if plan.unopened > 0 {
+            page += &format!(
+                "  WARNING: none of the given private keys opens {}. Keep your earlier private keys: a restore may \
+                 need them\n",
+                plural(plan.unopened, "object")
+            );
+        }
         page
     }
 

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
+use eyrie_agent::assessment::Advisor;
 use eyrie_archive::{Catalog, PointInTime, TimelineId, UnixMillis};
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl, SecretSource};
 use eyrie_object_storage::crypto::Identities;
@@ -15,7 +16,6 @@ use eyrie_repository::{Archive, Error, RequestedPoint, Result, When};
 use eyrie_restore::collection::RestorePoint;
 use eyrie_text::{ArchiveFlags, command_name};
 
-use super::protection::Advisor;
 use super::{Output, invalid, invalid_from};
 
 /// The flags that every command has.

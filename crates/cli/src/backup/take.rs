@@ -2,6 +2,8 @@
 
 use std::future::Future;
 
+use eyrie_agent::assessment::{Advisor, Examination, describe as describe_finding, limits_without_age, quote};
+use eyrie_archive::assessment::{Assessment, Finding, Judge, assess};
 use eyrie_archive::{Shard, Verdict};
 use eyrie_basics::UnixMillis;
 use eyrie_capture::flush::{self, FlushReport};
@@ -11,10 +13,9 @@ use eyrie_capture::tail::resume;
 use eyrie_capture::tail::run::{RunSummary, Until};
 use eyrie_repository::config::Config;
 use eyrie_repository::wording::plural;
-use eyrie_repository::{Archive, ErrorKind};
+use eyrie_repository::{Archive, Error, ErrorKind};
 use eyrie_text::{byte_size, command};
 
-use super::protection::quote;
 use super::settings::Settings;
 use super::{DONE, Exit, FAILED, OrExit, Output, failed, protection, refused};
 use crate::progress::log::Level;
@@ -90,6 +91,7 @@ impl Writing {
         let stop = stop().map_err(|error| refused(&format!("cannot install signal handlers: {error}")))?;
         config.allow_unencrypted |= self.allow_unencrypted;
         let kept = config.milvus.is_some();
+        let limits = limits_without_age(&config);
         let progress = match mode {
             Mode::Tail => Progress::log(self.output),
             Mode::Take | Mode::TakeAndFlush | Mode::TakeShard(_) => Progress::status(self.output),
@@ -121,16 +123,28 @@ impl Writing {
             ErrorKind::Config | ErrorKind::UnsupportedLayout => refused(&error),
             _ => failed(&error),
         })?;
-        if mode != Mode::Tail {
-            check_files(&archive, &done).await.or_fail(Output::Text)?;
+        if mode == Mode::Tail {
+            self.print_result(&done, None, kept, &archive, None).await;
+            return Ok(DONE);
         }
-        self.print_result(&done, flush.as_ref(), kept, &archive).await;
 
-        // Stopping `tail` is a success; `take` succeeds only if what it took can be restored.
-        let is_taken = !done.fulls.is_empty() && done.verdict.as_ref().is_some_and(Verdict::is_restorable);
-        let is_taken = is_taken && done.row_log_problem.is_none();
-        let is_flushed = flush.is_none_or(|flush| flush.problem.is_none());
-        Ok(if mode == Mode::Tail || (is_taken && is_flushed) { DONE } else { FAILED })
+        // A run copies only what the catalog lacks, so only a lookup notices files that the bucket has lost.
+        let examination = match done.fulls.is_empty() {
+            true => Examination::default(),
+            false => Examination::of_archive(&archive).await.or_fail(Output::Text)?,
+        };
+        let assessment = assess(&examination.evidence, &limits, UnixMillis::now());
+        if let Some(unusable) = assessment.findings.iter().find(|finding| protection::is_unrecorded_damage(finding)) {
+            let error =
+                Error::new(ErrorKind::Damaged, format!("a snapshot was taken, but {}", describe_finding(unusable)));
+            return Err(failed(&error.advise(self.settings.advisor(None).advise(unusable))));
+        }
+        self.print_result(&done, flush.as_ref(), kept, &archive, Some(&assessment)).await;
+
+        // a run that was stopped has not archived the present, however good the earlier points in time are
+        let is_finished = done.verdict.as_ref().is_some_and(Verdict::is_restorable)
+            && flush.is_none_or(|flush| flush.problem.is_none());
+        Ok(if is_finished { assessment.answer_for(Judge::Backup).exit_code() } else { FAILED })
     }
 
     fn print_shard(&self, shard: Shard, done: eyrie_repository::Result<ShardSummary>) -> Exit {
@@ -151,7 +165,15 @@ impl Writing {
         Ok(if done.complete { DONE } else { FAILED })
     }
 
-    async fn print_result(&self, done: &RunSummary, flush: Option<&FlushReport>, kept: bool, archive: &Archive) {
+    async fn print_result(
+        &self,
+        done: &RunSummary,
+        flush: Option<&FlushReport>,
+        kept: bool,
+        archive: &Archive,
+        assessment: Option<&Assessment>,
+    ) {
+        let advisor = self.settings.advisor(None);
         match self.output {
             Output::Json => {
                 let mut value = serde_json::to_value(done).unwrap_or_default();
@@ -159,10 +181,13 @@ impl Writing {
                 if let Some(flush) = flush {
                     value["flush"] = serde_json::json!(flush);
                 }
+                if let Some(assessment) = assessment {
+                    protection::add_assessment(&mut value, assessment, advisor);
+                }
                 progress::json(&value);
             }
             Output::Text => {
-                eprintln!("{}", describe(done, kept, &self.settings.advisor(None)));
+                eprintln!("{}", describe(done, kept, advisor));
                 if let Some(flush) = flush {
                     eprintln!("{}", describe_flush(flush));
                 }
@@ -170,20 +195,15 @@ impl Writing {
                     let verdict = protection::read(archive, &reading.catalog).await;
                     eprint!("{}", protection::details(&verdict, &reading.catalog, UnixMillis::now()));
                 }
+                if let Some(assessment) =
+                    assessment.filter(|_| done.verdict.as_ref().is_some_and(Verdict::is_restorable))
+                {
+                    let is_in_details = |finding: &Finding| matches!(finding, Finding::SourceLost { .. });
+                    eprint!("{}", protection::list_problems(assessment, Judge::Backup, advisor, is_in_details));
+                }
             }
         }
     }
-}
-
-/// A run copies only what the catalog lacks, so it does not notice files that the bucket has lost.
-async fn check_files(archive: &Archive, done: &RunSummary) -> eyrie_repository::Result<()> {
-    if done.fulls.is_empty() {
-        return Ok(());
-    }
-    let catalog = archive.read_recent_catalog().await?.catalog;
-    let Some(files) = archive.probe(&catalog).await? else { return Ok(()) };
-    let error = eyrie_repository::Error::new(ErrorKind::Damaged, format!("a snapshot was taken, but {files}"));
-    Err(error.advise(files.advise(quote)))
 }
 
 fn describe_shard(shard: Shard, done: &ShardSummary) -> String {
@@ -221,7 +241,7 @@ fn describe_flush(flush: &FlushReport) -> String {
 }
 
 /// What a run has archived, and the verdict on it.
-fn describe(done: &RunSummary, kept: bool, advisor: &protection::Advisor) -> String {
+fn describe(done: &RunSummary, kept: bool, advisor: Advisor) -> String {
     let objects = if kept {
         let adopted = done.shards.as_ref().map(|shards| format!(" and {} added from shards", shards.objects));
         format!("{} copied ({}){}", plural(done.objects, "object"), byte_size(done.bytes), adopted.unwrap_or_default())
@@ -254,7 +274,7 @@ fn describe(done: &RunSummary, kept: bool, advisor: &protection::Advisor) -> Str
                 Some(to) => format!("The newest complete revision is {to}"),
                 None => "This timeline has no complete revision".into(),
             };
-            let next = protection::advice(verdict, advisor).unwrap_or_default();
+            let next = advisor.advise_on_point(verdict).unwrap_or_default();
             format!("Revision {} {verdict}. {newest}.\n  Next: {next}.\nArchived {work}.", verdict.revision)
         }
     }

@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
+use eyrie_agent::assessment::{Advisor, assess_without_age, describe, quote};
 use eyrie_archive::Shard;
+use eyrie_archive::assessment::{Answer, Assessment, Finding, Judge};
 use eyrie_archive::limits::SHARDS_MAX;
 use eyrie_capture::maintenance::repair_from::{repair_from, repair_pack_contents};
 use eyrie_capture::maintenance::verify::{self, CheckDepth, Report, shards};
@@ -18,9 +20,8 @@ use eyrie_repository::{Archive, Error, ErrorKind, Result};
 use eyrie_text::{byte_size, command, command_name};
 use serde_json::json;
 
-use super::protection::{Advisor, quote};
 use super::settings::{Settings, identities, open_archive, other_bucket};
-use super::{DONE, Exit, FAILED, OrExit, Output, REFUSED, failed, invalid, refused};
+use super::{DONE, Exit, FAILED, OrExit, Output, REFUSED, failed, invalid, protection, refused};
 use crate::output::out;
 use crate::progress::{self, Progress};
 
@@ -121,20 +122,29 @@ impl Verify {
             shards::remove_results(archive, count).await;
         }
 
+        let assessment = assess_without_age(config, &report.to_evidence());
+        let answer = assessment.answer_for(Judge::Verify);
+        // a running backup learns only of recorded damage
+        let wants_advice = answer != Answer::Yes || !report.incomplete.is_empty();
+        let reading = if recorded.is_ok() && wants_advice { job.archive.read_catalog().await.ok() } else { None };
+        let advisor = self.settings.advisor(reading.as_ref().map(|reading| &reading.catalog));
+
         match self.output {
-            Output::Json => out(&format!("{}\n", machine(report, &recorded, repairs))),
+            Output::Json => {
+                let mut value = machine(report, &recorded, repairs);
+                value["ok"] = (answer == Answer::Yes).into();
+                protection::add_assessment(&mut value, &assessment, advisor);
+                out(&format!("{value}\n"));
+            }
             Output::Text => {
-                // a running backup learns only of recorded damage
-                let reading = if recorded.is_ok() { job.archive.read_catalog().await.ok() } else { None };
-                let advisor = self.settings.advisor(reading.as_ref().map(|reading| &reading.catalog));
                 let has_copies = self.settings.other_copies(&config.archive).is_ok_and(|copies| !copies.is_empty());
                 let repair = match self.finish_shards {
                     Some(_) => "run this command again with --repair in place of --finish-shards",
                     None if is_earlier_state => "run this command again with an earlier time in --as-of",
                     None => "run this command again with --repair",
                 };
-                let next = find_next_step(report, (!self.repair).then_some(repair), has_copies, &advisor);
-                let (result, next) = describe_result(report, next);
+                let next = find_next_step(report, &assessment, (!self.repair).then_some(repair), has_copies, advisor);
+                let (result, next) = describe_result(report, &assessment, next, advisor);
                 out(&format!("{result}\n{}{}{}", verdict(report), repair_text(repairs), text(archive, report)));
                 next.iter().for_each(|next| out(&format!("Next: {next}.\n")));
                 if self.repair && job.check_depth == CheckDepth::Structure {
@@ -147,7 +157,7 @@ impl Verify {
                 }
             }
         }
-        exit_code(report)
+        answer.exit_code()
     }
 
     fn print_shard(&self, archive: &Archive, shard: Shard, report: &Report, is_complete: bool) -> i32 {
@@ -312,16 +322,6 @@ fn end_with(error: Error) -> i32 {
     }
 }
 
-fn exit_code(report: &Report) -> i32 {
-    if report.is_damaged() || !report.is_newest_restorable() {
-        FAILED
-    } else if report.is_well() {
-        DONE
-    } else {
-        REFUSED
-    }
-}
-
 fn repair_text(repairs: &Repairs) -> String {
     let mut text = String::from(if repairs.has_first_record { "Rewrote the catalog's first record\n" } else { "" });
     for (address, repaired) in &repairs.copies {
@@ -351,7 +351,6 @@ fn repair_text(repairs: &Repairs) -> String {
 fn machine(report: &Report, recorded: &Result<(), String>, repairs: &Repairs) -> serde_json::Value {
     let mut value = serde_json::to_value(report).unwrap_or_default();
     value["event"] = "verified".into();
-    value["ok"] = (exit_code(report) == DONE).into();
     value["recorded"] = recorded.is_ok().into();
     if let Err(why) = recorded {
         value["not_recorded"] = json!(why);
@@ -419,7 +418,13 @@ fn verdict(report: &Report) -> String {
 }
 
 /// The next step for a damaged or incomplete archive. `repair` says how to repair, unless that was just tried.
-fn find_next_step(report: &Report, repair: Option<&str>, has_copies: bool, advisor: &Advisor) -> String {
+fn find_next_step(
+    report: &Report,
+    assessment: &Assessment,
+    repair: Option<&str>,
+    has_copies: bool,
+    advisor: Advisor,
+) -> String {
     let is_repairable = report.is_index_damaged()
         || !report.damaged_objects().is_empty()
         || !report.damaged_packs().is_empty()
@@ -439,7 +444,7 @@ fn find_next_step(report: &Report, repair: Option<&str>, has_copies: bool, advis
             "a lost record cannot be repaired. Restore the record from a copy of the bucket, or continue without the \
              record: {command}. {list} shows what can be restored"
         )
-    } else if report.is_newest_restorable() {
+    } else if !is_incomplete(assessment) {
         format!("run {list} to see what can be restored")
     } else if report.is_replica {
         format!("run `{}` on the original archive. {list} shows what can be restored", command_name!("copy"))
@@ -449,16 +454,28 @@ fn find_next_step(report: &Report, repair: Option<&str>, has_copies: bool, advis
 }
 
 /// The first line, and the next step if one is needed.
-fn describe_result(report: &Report, next: String) -> (&'static str, Option<String>) {
+fn describe_result(
+    report: &Report,
+    assessment: &Assessment,
+    next: String,
+    advisor: Advisor,
+) -> (String, Option<String>) {
+    const INTACT: &str = "The files that were checked are intact";
     if report.is_damaged() {
-        ("The archive is damaged.", Some(next))
-    } else if !report.is_newest_restorable() {
-        ("The files that were checked are intact, but the backup is incomplete.", Some(next))
+        ("The archive is damaged.".into(), Some(next))
+    } else if is_incomplete(assessment) {
+        (format!("{INTACT}, but the backup is incomplete."), Some(next))
     } else if !report.is_well() {
-        ("Some files could not be checked; the others are intact.", Some("run this command again".into()))
+        ("Some files could not be checked; the others are intact.".into(), Some("run this command again".into()))
+    } else if let Some(finding) = assessment.findings_for(Judge::Verify).next() {
+        (format!("{INTACT}, but {}.", describe(finding)), Some(advisor.advise(finding)))
     } else if !report.incomplete.is_empty() {
-        ("The files that were checked are intact, but earlier revisions are incomplete.", Some(next))
+        (format!("{INTACT}, but earlier revisions are incomplete."), Some(next))
     } else {
-        ("No damage found.", None)
+        ("No damage found.".into(), None)
     }
+}
+
+fn is_incomplete(assessment: &Assessment) -> bool {
+    assessment.findings.iter().any(|finding| matches!(finding, Finding::NewestIncomplete(_) | Finding::NeverBackedUp))
 }

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use eyrie_repository::config::Config;
 use eyrie_repository::{Archive, ErrorKind, Result};
+use eyrie_restore::collection::narrow_row_counts;
 use eyrie_restore::render::{Operation, Renderer};
 use eyrie_restore::whole::{Invocation, PreparedRestore, Request, RestorePlan, prepare};
 use serde_json::json;
@@ -68,7 +69,10 @@ async fn plan_and_run(
 ) -> Exit {
     let progress = Progress::new("restore", output);
     let shows_plan = request.invocation.shows_plan;
-    let prepared = prepare(archive, request, &progress.reporter()).await;
+    let mut prepared = prepare(archive, request, &progress.reporter()).await;
+    if let (Ok(prepared), Output::Text) = (&mut prepared, output) {
+        prepared.set_counted_rows(narrow_row_counts(archive, prepared.plan()).await);
+    }
     if let (Ok(prepared), Some(_)) = (&prepared, &confirm) {
         // the question may stay open, also with `append-only`
         archive.hold_all(&[(prepared.plan().timeline, prepared.plan().revision)], &progress.reporter()).await;

@@ -4,6 +4,7 @@
 //! Eyrie and etcd, is read-only, and needs only the client port. [`bucket`] adds the findings about Milvus's bucket.
 
 mod alarms;
+mod backup;
 mod bucket;
 mod collect;
 mod console;
@@ -71,7 +72,7 @@ pub(super) struct Args {
     /// Root path of the Milvus to check [default: by-dev; for the bucket, every Milvus]
     #[arg(long)]
     root_path: Option<String>,
-    /// Configuration of the backup: check its source, and Milvus's bucket with the help of its archive
+    /// Configuration of the backup: check its source, its archive, and Milvus's bucket
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Milvus's bucket: check that it has the files that the metadata names
@@ -111,14 +112,16 @@ pub(crate) fn run(args: Vec<OsString>) -> Exit {
         let runtime = runtime.map_err(|error| format!("cannot start: {error}"))?;
         let (seen, bucket) = runtime.block_on(examine(&args, &subject))?;
         let running = subject.config.as_ref().filter(|_| args.snapshot.is_none());
-        Ok((seen, bucket, running.and_then(|config| runtime.block_on(queue::examine(config)))))
+        let queue = running.and_then(|config| runtime.block_on(queue::examine(config)));
+        let of_backup = running.map(|config| runtime.block_on(backup::examine(config))).unwrap_or_default();
+        Ok((seen, bucket, queue, of_backup))
     });
-    let (seen, bucket, queue) = examined.or_refuse(crate::progress::Output::Text).map_err(|_| USAGE)?;
+    let (seen, bucket, queue, of_backup) = examined.or_refuse(crate::progress::Output::Text).map_err(|_| USAGE)?;
 
     let mut found = if args.snapshot.is_some() { Vec::new() } else { findings(&seen) };
     // only a configured queue has a finding of its own
     found.retain(|finding| finding.kind != unflushed::KIND || queue.is_none());
-    found.extend(bucket.iter().flat_map(BucketCheck::findings).chain(queue));
+    found.extend(bucket.iter().flat_map(BucketCheck::findings).chain(queue).chain(of_backup));
     found.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
     match args.output {
         Output::Text => output::out(&text(&seen, bucket.as_ref(), &found)),

@@ -98,14 +98,13 @@ fn summarize(report: &DrillReport, not_recorded: Option<Error>) -> Outcome {
             let rto_secs = drilled.rto_ms as f64 / 1000.0;
             (
                 state,
-                format!(
-                    "The restored metadata store responded after {rto_secs:.1} s (RTO). Details: {}.",
-                    drilled.detail
-                ),
+                format!("A restore would take about {rto_secs:.1} s (RTO, an estimate). Details: {}.", drilled.detail),
             )
         }
-        Some(drilled) => (RunState::Failed, format!("The test restore failed: {}", drilled.detail)),
-        None => (RunState::Failed, format!("The test restore failed: {}", report.wrong.join("; "))),
+        Some(drilled) if !report.has_passed => {
+            (RunState::Failed, format!("The test restore failed: {}", drilled.detail))
+        }
+        _ => (RunState::Failed, format!("The test restore failed: {}", report.wrong.join("; "))),
     };
 
     let not_recorded = not_recorded.map(|error| format!("The result was not recorded: {error}"));

@@ -5,8 +5,11 @@ use std::convert::Infallible;
 use axum::Extension;
 use axum::response::IntoResponse;
 use axum::response::sse::{Event, Sse};
+use eyrie_agent::alarms::{Health, ReplicaStatus};
+use eyrie_agent::assessment::{Advisor, AgentState, ReplicaCopy, Situation, Summary};
 use eyrie_archive::{Catalog, KeysNeeded};
 use eyrie_basics::UnixMillis;
+use eyrie_repository::archive::running_backup::is_backup_running;
 use serde_json::{Value, json};
 
 use super::{Call, Json};
@@ -108,6 +111,7 @@ async fn describe_with_ids(shared: &Shared, role: Role) -> Json {
         "role": role,
         "protection": alarms.first().cloned().unwrap_or_else(without_alarm),
         "alarms": alarms,
+        "status": summarize(shared, catalog, &health),
         "rpo_ms": health.rows_rpo_ms.or(health.metadata_rpo_ms),
         "rows_rpo_ms": health.rows_rpo_ms,
         "metadata_rpo_ms": health.metadata_rpo_ms,
@@ -126,6 +130,36 @@ async fn describe_with_ids(shared: &Shared, role: Role) -> Json {
         "latest_event": events.latest(),
         "events_added": events.added,
     }))
+}
+
+/// What `eyrie status` shows, from the evidence of this process.
+fn summarize(shared: &Shared, catalog: Option<&Catalog>, health: &Health) -> Summary {
+    let is_running = catalog.is_some_and(is_backup_running) || shared.monitor.status.now().running;
+    let agent = match catalog {
+        _ if is_running => AgentState::Running,
+        Some(_) => AgentState::Stopped,
+        None => AgentState::Unknown,
+    };
+    let copy = |replica: &ReplicaStatus| ReplicaCopy {
+        name: replica.name.clone(),
+        address: replica.address.clone(),
+        behind_ms: replica.behind_ms,
+    };
+    let is_replica = catalog.is_some_and(|catalog| catalog.replica().is_some());
+
+    Summary::of(&Situation {
+        now: UnixMillis::now(),
+        config: &shared.config,
+        catalog,
+        protection: health.protection.as_ref(),
+        assessment: &health.assessment,
+        replicas: health.replicas.iter().map(copy).collect(),
+        agent,
+        // the banner shows them
+        agent_warnings: Vec::new(),
+        shared_place: shared.shared_place,
+        advisor: Advisor { has_source: true, is_backup_running: is_running, is_replica },
+    })
 }
 
 fn verification(catalog: &Catalog) -> Option<Value> {

@@ -6,7 +6,7 @@ import * as api from "../api.js";
 import * as chart from "../chart.js";
 import { fill, h } from "../dom.js";
 import { MINUTE, SECOND, ago, bytes, count, duration, time } from "../format.js";
-import { button, card, command, link, note, p, prose, region, row } from "../widgets.js";
+import { badge, button, card, command, link, note, p, prose, region, row } from "../widgets.js";
 import { trends } from "./trends.js";
 
 const UNFLUSHED_SHOWN = 5;
@@ -16,11 +16,13 @@ const DEPTHS = { structure: "checked that all files exist", sample: "read a samp
 export function open(first) {
   const [list, strip, latest, advice] = [h("dl", { class: "figures" }), region(), region(), region()];
   const overTime = region();
+  const status = h("div", { class: "stack" });
   let last = first;
   /** @param {Api["Overview"]} overview */
   function live(overview) {
     last = overview;
     const { latest_event: event, protection, now_ms } = overview;
+    fill(status, summary(overview.status));
     fill(list, figures(overview));
     latest.show(
       event,
@@ -55,6 +57,7 @@ export function open(first) {
   }
   return {
     content: [
+      card("Are we safe?", status),
       list,
       card("What can be restored", strip.element, latest.element),
       card("Over time", overTime.element),
@@ -63,6 +66,18 @@ export function open(first) {
     update: () => live(last),
     live,
   };
+}
+
+/** The banner has the findings. @param {Api["Status"]} status */
+function summary({ lines, warnings }) {
+  return [
+    h(
+      "dl",
+      { class: "answers" },
+      lines.map(({ label, text }) => [h("dt", {}, label), h("dd", {}, prose(text))]),
+    ),
+    warnings.map(({ sentence, next }) => p(badge("warning", "Risk"), prose(` Note that ${sentence}. Next: ${next}.`))),
+  ];
 }
 
 /** @param {Api["Overview"]} overview */
@@ -116,7 +131,7 @@ function figures(overview) {
     ),
     figure(
       "Restore tested",
-      drill && [ago(drill.at_ms), drill.ok ? `succeeded; restore time (RTO) ${duration(drill.rto_ms ?? 0)}` : "failed"],
+      drill && [ago(drill.at_ms), drill.ok ? "succeeded" : "failed"],
       "never",
       drill?.ok === false,
     ),

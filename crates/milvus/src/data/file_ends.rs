@@ -5,9 +5,12 @@
 use super::binlog::{HEADER_LEN, MAGIC};
 use super::object::{ObjectName, ObjectRoot};
 use crate::LogKind;
+use crate::rebuild::is_index_file;
 
 /// The bytes to read at each end of a file.
 pub const END_LEN: usize = 4096;
+/// So many zeros do not end a log by chance, even if it is encrypted.
+const ZEROS_AT_END: usize = 8;
 /// Statistics up to this size are parsed: their last bytes also end inner parts.
 const PARSED_LEN_MAX: u64 = 4 << 20;
 
@@ -43,6 +46,9 @@ impl FileEnd {
         };
         let binlog_magic = MAGIC.to_le_bytes();
 
+        if is_zeroed(path, head) || marks_its_end(path, head) && ends_with_zeros(tail) {
+            return Self::Cut;
+        }
         let is_within = |magic: &[u8]| magic.starts_with(head);
         if kind.is_some() && (is_within(&binlog_magic) || PARQUET_MAGICS.into_iter().any(is_within)) {
             return Self::Cut;
@@ -55,7 +61,6 @@ impl FileEnd {
         }
 
         match kind {
-            _ if is_zeroed(path, head) => Self::Cut,
             Some(LogKind::Stats) => examine_json(len, head, tail),
             Some(LogKind::Bm25) if head.starts_with(&BM25_VERSION) => match len.checked_sub(BM25_HEADER_LEN) {
                 Some(terms_len) if terms_len.is_multiple_of(BM25_TERM_LEN) => Self::Unknown,
@@ -66,11 +71,26 @@ impl FileEnd {
     }
 }
 
-/// Whether a log begins with zeros in place of its content. A power failure leaves such a file with its full size.
+/// Whether a log or an index file is empty, or begins with zeros in place of its content. A power failure leaves such files.
 #[must_use]
 pub fn is_zeroed(path: &str, head: &[u8]) -> bool {
-    head.iter().take(END_LEN).all(|byte| *byte == 0)
-        && matches!(parse_log_path(path), Some(ObjectName::Log(LogKind::Insert | LogKind::Delta | LogKind::Stats, ..)))
+    let is_log =
+        || matches!(parse_log_path(path), Some(ObjectName::Log(LogKind::Insert | LogKind::Delta | LogKind::Stats, ..)));
+    head.iter().take(END_LEN).all(|byte| *byte == 0) && (is_log() || is_index_file(path) && !path.ends_with(".lock"))
+}
+
+/// Whether a file that begins with `head` has rows or deletes, in a format that ends with Parquet's magic.
+#[must_use]
+pub fn marks_its_end(path: &str, head: &[u8]) -> bool {
+    let is_known_format =
+        head.starts_with(&MAGIC.to_le_bytes()) || PARQUET_MAGICS.iter().any(|magic| head.starts_with(magic));
+    is_known_format && matches!(parse_log_path(path), Some(ObjectName::Log(LogKind::Insert | LogKind::Delta, ..)))
+}
+
+/// Whether the last bytes of a file that [marks its end](marks_its_end) were lost in a power failure.
+#[must_use]
+pub fn ends_with_zeros(tail: &[u8]) -> bool {
+    tail.ends_with(&[0; ZEROS_AT_END])
 }
 
 /// The bytes to read at the beginning of a file of `len` bytes.

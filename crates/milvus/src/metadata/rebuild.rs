@@ -103,6 +103,12 @@ pub fn is_derived(path: &str) -> bool {
     folder_of(path).is_some_and(|own| folders.any(|folder| *folder == own))
 }
 
+/// Whether the file at this path is part of a segment's index.
+#[must_use]
+pub fn is_index_file(path: &str) -> bool {
+    folder_of(path).is_some_and(|folder| INDEX_FOLDERS.contains(&folder))
+}
+
 /// Whether this is a scalar or text index in a single file. With local storage, Milvus 2.6 keeps such files below its
 /// working directory, and not with its other files.
 #[must_use]

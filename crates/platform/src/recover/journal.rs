@@ -155,7 +155,8 @@ impl Journal {
 
         self.undo_timeline = (has_data && !case.is_half_restored).then_some(findings.archive.timeline);
         self.summary = report::summarize_restore(case, reason, preview, self.format);
-        self.lost = report::list_losses(&point, (&preview.time, preview.rows_until.as_deref()), &preview.lost);
+        let rows_until = preview.rows_until.as_deref();
+        self.lost = report::list_losses(&point, &preview.time, rows_until, preview.is_rows_end_open, &preview.lost);
         self.restore_warnings.clone_from(&preview.warnings);
         self.undone = report::list_undone(case, preview);
         self.warnings = report::list_warnings(case, preview);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use eyrie_text::{ROW_RANGES_NOTE, byte_size, command_name, plural, plural_range, printable};
+use eyrie_text::{ROW_RANGES_NOTE, byte_size, command_name, describe_lost_writes, plural, plural_range, printable};
 use serde::Serialize;
 
 use super::diagnosis::Case;
@@ -177,7 +177,7 @@ pub(super) fn summarize_restore(
     let line =
         |collection: &Collection| format!("  collection     {}: {}", printable(&collection.name), rows(collection));
     summary.extend(shorten(preview.collections.iter().map(line).collect()));
-    if preview.collections.iter().any(|collection| collection.deletes.min(collection.rows) > 0) {
+    if preview.collections.iter().map(bound_rows).any(|rows| rows.start() < rows.end()) {
         summary.push(ROW_RANGES_NOTE.to_owned());
     }
     summary
@@ -186,11 +186,13 @@ pub(super) fn summarize_restore(
 /// What a Milvus lacks that is restored to these times of its metadata and its rows, with what the archive says.
 pub(super) fn list_losses(
     point: &StoredPointChoice,
-    (time, rows_until): (&str, Option<&str>),
+    time: &str,
+    rows_until: Option<&str>,
+    is_rows_end_open: bool,
     lost: &[String],
 ) -> Vec<String> {
     let later = match rows_until {
-        Some(until) => format!("inserts and deletes after {until}"),
+        Some(until) => describe_lost_writes(until, is_rows_end_open),
         None if point.keeps_queue => format!("changes of collections after {time}"),
         None => format!("all changes after {time}, and earlier writes that Milvus had not flushed"),
     };
@@ -273,7 +275,11 @@ pub(super) fn offer_queue(options: &Options, flags: &[&str]) -> String {
 }
 
 fn rows(collection: &Collection) -> String {
-    plural_range(&(collection.rows.saturating_sub(collection.deletes)..=collection.rows), "row")
+    plural_range(&bound_rows(collection), "row")
+}
+
+fn bound_rows(collection: &Collection) -> std::ops::RangeInclusive<u64> {
+    collection.counted.clone().unwrap_or(collection.rows.saturating_sub(collection.deletes)..=collection.rows)
 }
 
 fn shorten(mut lines: Vec<String>) -> Vec<String> {

@@ -282,9 +282,11 @@ impl Recovery<'_> {
         journal
             .moved
             .extend(written.kept_objects.map(|folder| format!("objects that differed from the archive: {folder}")));
-        if let (Some(Restored { time, rows_until, .. }), Some(point)) = (&journal.restored, &journal.point) {
+        if let (Some(Restored { time, rows_until, is_rows_end_open, .. }), Some(point)) =
+            (&journal.restored, &journal.point)
+        {
             // the archive may have grown until the agent was stopped
-            journal.lost = report::list_losses(point, (time, rows_until.as_deref()), &written.lost);
+            journal.lost = report::list_losses(point, time, rows_until.as_deref(), *is_rows_end_open, &written.lost);
             journal.restore_warnings = written.warnings;
         }
         Ok(())

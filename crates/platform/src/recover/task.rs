@@ -271,6 +271,9 @@ pub struct Collection {
     pub rows: u64,
     /// Deletes that `rows` does not reflect.
     pub deletes: u64,
+    /// Its rows after `deletes`, if they were counted in the archive.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub counted: Option<std::ops::RangeInclusive<u64>>,
 }
 
 /// The archive.
@@ -319,6 +322,9 @@ pub struct Preview {
     pub time: String,
     /// The time up to which all writes are restored, if the archive has a row log.
     pub rows_until: Option<String>,
+    /// Whether later writes may be restored, too.
+    #[serde(default)]
+    pub is_rows_end_open: bool,
     /// The collections.
     pub collections: Vec<Collection>,
     /// The root paths of all instances in it.
@@ -406,6 +412,9 @@ pub struct Restored {
     pub time: String,
     /// The time up to which all writes are restored, if the archive has a row log.
     pub rows_until: Option<String>,
+    /// Whether later writes may be restored, too.
+    #[serde(default)]
+    pub is_rows_end_open: bool,
     /// The revision at which the store begins.
     pub final_revision: i64,
     /// The hash of its keys.

@@ -223,6 +223,23 @@ impl Rewindable {
     }
 }
 
+/// Whether an object is encrypted for none of these keys. Reads only its beginning; a damaged object needs no key.
+///
+/// # Errors
+/// The bucket failed.
+pub async fn needs_another_key(archive: &Bucket, identities: &Identities, entry: &Entry) -> Result<bool> {
+    if !Encoding::of(&entry.stored.path).age {
+        return Ok(false);
+    }
+    let opened = async { decoded(open_stored(archive, &entry.stored).await?, entry, identities).await };
+    match opened.await {
+        Ok(_) => Ok(false),
+        Err(error) if is_for_other_keys(&error) => Ok(true),
+        Err(error) if is_damage(&error) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
 /// Whether none of the private keys fits the header of a file.
 pub fn is_for_other_keys(error: &Error) -> bool {
     error.kind == crate::ErrorKind::Storage(eyrie_object_storage::ErrorKind::NoMatchingKey)

@@ -20,7 +20,7 @@ pub mod pack;
 pub mod pin;
 pub mod point_in_time;
 pub mod point_objects;
-pub mod probe;
+mod probe;
 pub mod readers;
 pub mod relocation;
 mod restore_marker;

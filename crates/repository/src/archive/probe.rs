@@ -5,25 +5,19 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::fmt;
 
 use async_recursion::async_recursion as boxed;
+use eyrie_archive::assessment::{DamagedFiles, EvidenceDepth};
 use eyrie_archive::record::Stored;
 use eyrie_archive::{Catalog, Entry, PointInTime, RestoreRequest, Scope, Seq, StoredPath, UnixMillis, names};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_text::{ProposedCommand, command};
 use futures::{StreamExt, TryStreamExt};
 
 use super::Archive;
 use super::download::{self, FROZEN};
 use super::index::open_lookup;
 use crate::limits::{PROBED_INDEX_LEN_MAX, PROBED_OF_EACH_KIND};
-use crate::wording::plural;
 use crate::{ErrorKind, Result};
-
-/// The files that were looked up and can't be used, each with the reason. There may be many more.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct UnusableFiles(BTreeMap<String, Fault>);
 
 /// What is wrong with a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,49 +26,14 @@ enum Fault {
     Other(String),
 }
 
-impl UnusableFiles {
-    /// Their number.
-    pub fn count(&self) -> u64 {
-        self.0.len() as u64
-    }
-
-    /// The name of the first, and what is wrong with it.
-    pub fn describe_first(&self) -> String {
-        match self.0.first_key_value() {
-            Some((name, Fault::Frozen)) => format!("{name}: {FROZEN}"),
-            Some((name, Fault::Other(what))) => format!("{name}: {what}"),
-            None => String::new(),
-        }
-    }
-
-    /// What to do, without a full stop. `command` writes a command for the user.
-    pub fn advise(&self, command: impl Fn(ProposedCommand) -> String) -> String {
-        let repair = command(command!("verify --repair"));
-        if self.0.values().any(|fault| *fault == Fault::Frozen) {
-            format!(
-                "remove the bucket's rule that moves files to an archive tier, restore the files from that tier, \
-                 and run {repair}"
-            )
-        } else {
-            format!("find out what deletes or changes the archive's files, and run {repair}")
-        }
-    }
-}
-
-impl fmt::Display for UnusableFiles {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let files = plural(self.count(), "file");
-        write!(f, "at least {files} in the archive cannot be used, such as {}", self.describe_first())
-    }
-}
-
 impl Archive {
-    /// Looks up some files of the newest point in time. Returns those that are unusable although the catalog does not say so.
+    /// Looks up some files of the newest point in time. Returns those that are unusable although the catalog does not say
+    /// so. There may be many more.
     ///
     /// # Errors
     /// The bucket failed.
     #[boxed]
-    pub async fn probe(&self, catalog: &Catalog) -> Result<Option<UnusableFiles>> {
+    pub async fn probe(&self, catalog: &Catalog) -> Result<Option<DamagedFiles>> {
         let choice = UnixMillis::now().unsigned() as usize;
         let mut found = probe(&self.bucket, catalog, choice).await?;
         if !found.is_empty() {
@@ -82,7 +41,16 @@ impl Archive {
             let again = probe(&self.bucket, &self.read_recent_catalog().await?.catalog, choice).await?;
             found.retain(|name, _| again.contains_key(name));
         }
-        Ok((!found.is_empty()).then_some(UnusableFiles(found)))
+        Ok(found.first_key_value().map(|(name, fault)| DamagedFiles {
+            affects_newest: true,
+            count: found.len() as u64,
+            example: match fault {
+                Fault::Frozen => format!("{name}: {FROZEN}"),
+                Fault::Other(what) => format!("{name}: {what}"),
+            },
+            depth: EvidenceDepth::Lookup,
+            is_frozen: found.values().any(|fault| *fault == Fault::Frozen),
+        }))
     }
 }
 

@@ -12,7 +12,7 @@ use crate::Result;
 impl Archive {
     /// Whether a restore has replaced Milvus since the last backup in this catalog.
     #[boxed]
-    pub(crate) async fn has_restore_marker(&self, catalog: &Catalog) -> bool {
+    pub async fn has_restore_marker(&self, catalog: &Catalog) -> bool {
         matches!(self.bucket.stat(&name_marker(catalog)).await, Ok(Some(_)))
     }
 

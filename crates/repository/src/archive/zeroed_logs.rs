@@ -6,6 +6,7 @@ use std::sync::{Mutex, PoisonError};
 
 use eyrie_archive::{Entry, FileHash, HashKind};
 use eyrie_milvus::file_ends::is_zeroed;
+use eyrie_milvus::rebuild::is_index_file;
 use eyrie_object_storage::bucket::{Hash, Hasher};
 
 /// A process hashes as many zeros as its largest log has. Milvus's logs are far smaller than this.
@@ -17,9 +18,10 @@ const STEP_MIN: u64 = 256;
 const BLAKE3_STEP_DIVISOR: u64 = 512;
 const BLAKE3_STEP_MIN: u64 = 64 << 10;
 
-/// Whether the archived content is a log that has nothing but zeros.
+/// Whether the archived content is a log or an index file that has nothing but zeros, or an empty index file.
 pub fn is_zeroed_log(entry: &Entry) -> bool {
-    (1..=LEN_MAX).contains(&entry.len)
+    entry.len <= LEN_MAX
+        && (entry.len > 0 || is_index_file(entry.source.as_str()))
         && is_zeroed(entry.source.as_str(), &[0])
         && entry.hash == hash_zeros(entry.hash.kind(), entry.len)
 }

@@ -1,6 +1,7 @@
 //! Counts the rows that a collection has after its deletes, from the logs of its primary keys and times.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::PointInTime;
@@ -10,11 +11,12 @@ use eyrie_milvus::logical::meta::SegmentBackup;
 use eyrie_milvus::logical::{Deletes, Grouping, RowCount, layout};
 use eyrie_milvus::salvage::schema::TIME_FIELD;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::archive::rows::millis_of;
+use eyrie_repository::archive::rows::{last_of, millis_of};
 use eyrie_repository::findings::{ChangeOutcome, ChangeWarning, Warning};
 use eyrie_repository::{Archive, Result};
 use futures::{StreamExt, TryStreamExt};
 
+use super::ReplayedWrites;
 use super::contents::Contents;
 use super::copy::Binlog;
 use super::log_files::{invalid, undecodable};
@@ -22,7 +24,7 @@ use super::metadata::Instance;
 use super::point::{Reader, Wanted};
 use super::segment_reader::{SegmentReader, list_batches};
 use super::unflushed::Until;
-use crate::limits::SEGMENTS_COUNTED_AT_ONCE;
+use crate::limits::{PLAN_COUNT_LIMIT, PLAN_COUNTED_ROWS_MAX, SEGMENTS_COUNTED_AT_ONCE};
 use crate::whole::RestorePlan;
 
 /// Reads the logs of one collection.
@@ -31,6 +33,13 @@ struct Counter<'a> {
     contents: &'a Contents,
     /// Writes of the row log after this time do not count.
     until: Option<HybridTs>,
+}
+
+/// The rows of one collection.
+struct Counted {
+    rows: u64,
+    /// The writes of the row log that `rows` includes.
+    replayed: Option<ReplayedWrites>,
 }
 
 /// The keys and times of one segment, log by log, with its own deletes.
@@ -47,6 +56,49 @@ struct SegmentRows {
 /// The archive cannot be read.
 #[boxed(?Send)]
 pub async fn count_restored_rows(archive: &Archive, plan: &RestorePlan) -> Result<BTreeMap<CollectionId, u64>> {
+    let counts = count_until(archive, plan, plan.rows.as_ref().map(|rows| rows.cut)).await?;
+    Ok(counts.into_iter().map(|(id, counted)| (id, counted.rows)).collect())
+}
+
+/// The numbers of rows for a plan, where the metadata only gives a range. Those that take long to count are left out.
+#[boxed(?Send)]
+pub async fn narrow_row_counts(archive: &Archive, plan: &RestorePlan) -> BTreeMap<CollectionId, RangeInclusive<u64>> {
+    let collections = plan.list_collections();
+    let is_uncertain = collections.iter().any(|one| one.count.start() < one.count.end());
+    let total_rows = collections.iter().fold(0, |sum: u64, one| sum.saturating_add(one.rows));
+    if !is_uncertain || total_rows > PLAN_COUNTED_ROWS_MAX {
+        return BTreeMap::new();
+    }
+
+    // The archive has only the beginning of the writes that come from an old queue.
+    let rescued = plan.rows.as_ref().filter(|rows| rows.rescued_from.is_some());
+    let until = match rescued.and_then(|rows| rows.keys_until_ms) {
+        Some(archived_ms) => Some(last_of(archived_ms)),
+        None => plan.rows.as_ref().map(|rows| rows.cut),
+    };
+    let Ok(Ok(counts)) = tokio::time::timeout(PLAN_COUNT_LIMIT, count_until(archive, plan, until)).await else {
+        return BTreeMap::new();
+    };
+
+    let narrow = |(id, counted): (CollectionId, Counted)| {
+        let Some(all) = rescued.and_then(|rows| rows.collections.iter().find(|one| one.id == id)) else {
+            return Some((id, counted.rows..=counted.rows));
+        };
+        let archived = counted.replayed?;
+        let later_inserts = all.rows.inserts.checked_sub(archived.inserts)?;
+        let later_deletes = all.rows.deletes.checked_sub(archived.deletes)?;
+        let most = counted.rows.saturating_add(later_inserts);
+        Some((id, most.saturating_sub(later_deletes)..=most))
+    };
+    counts.into_iter().filter_map(narrow).collect()
+}
+
+/// Counts the rows of each collection, with the writes of the row log up to `until`.
+async fn count_until(
+    archive: &Archive,
+    plan: &RestorePlan,
+    until: Option<HybridTs>,
+) -> Result<BTreeMap<CollectionId, Counted>> {
     let root = plan.milvus.first().map(|milvus| milvus.root.as_str());
     let mut reader = Reader::open(root, archive, Wanted::default(), true).await?;
     let point =
@@ -58,7 +110,6 @@ pub async fn count_restored_rows(archive: &Archive, plan: &RestorePlan) -> Resul
 
     let described = instance.stored.collections().filter_map(|(id, _)| instance.describe(id, &reader.wanted).ok());
     let mut collections: Vec<_> = described.collect();
-    let until = plan.rows.as_ref().map(|rows| rows.cut);
     if let Some(until) = until {
         reader.add_unflushed(&instance, Until::Point(PointInTime::Time(millis_of(until))), &mut collections).await?;
     }
@@ -70,7 +121,8 @@ pub async fn count_restored_rows(archive: &Archive, plan: &RestorePlan) -> Resul
             && has_same_writes
             && let Ok(count) = contents.count_rows(archive, until).await
         {
-            counts.insert(CollectionId(contents.at_point.archived.backup.collection_id), count.alive);
+            let counted = Counted { rows: count.alive, replayed: contents.at_point.verdict.replayed };
+            counts.insert(CollectionId(contents.at_point.archived.backup.collection_id), counted);
         }
     }
 

@@ -53,7 +53,7 @@ use eyrie_repository::findings::Warning;
 use serde::Serialize;
 
 pub use self::export::{ExportPlan, ExportRequest, PreparedExport, prepare_export};
-pub use self::live_rows::count_restored_rows;
+pub use self::live_rows::{count_restored_rows, narrow_row_counts};
 pub use self::prepare::{PreparedCollections, prepare};
 use crate::render::{Findings, Renderer};
 

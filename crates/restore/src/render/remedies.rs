@@ -64,6 +64,9 @@ impl Finding for Remedy {
             Self::AvoidMissingObjects { may_use_bucket, partial, complete, instances } => {
                 renderer.avoid_missing_objects(*may_use_bucket, *partial, *complete, instances)
             }
+            Self::RestoreAroundGap { .. } if renderer.is_drill() => {
+                format!("a restore would refuse for the same reason. Run `{}` for the next step", command!("check"))
+            }
             Self::RestoreAroundGap { is_bucket_used } => renderer.offer_sides_of_gap(*is_bucket_used),
             Self::RecordIndexDamage => renderer.offer_index_rebuild(),
             Self::FixPoint(point) => {

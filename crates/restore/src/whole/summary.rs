@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
+use std::ops::RangeInclusive;
 
 use eyrie_milvus::TransformReport;
 use eyrie_milvus::catalog::CollectionState;
 use eyrie_milvus::description::CollectionDescription;
 use eyrie_milvus::history::grouped;
 use eyrie_repository::findings::Loss;
-use eyrie_text::{ROW_RANGES_NOTE, byte_size, plural, printable};
+use eyrie_text::{ROW_RANGES_NOTE, byte_size, count_range, describe_lost_writes, plural, printable};
 use serde::Serialize;
 
 use super::plan::{ObjectsPlan, RestorePlan};
@@ -29,6 +30,9 @@ pub struct CollectionRows {
     pub deletes: u64,
     /// Whether Milvus reads further writes from a queue that stays as it is.
     pub has_uncounted_writes: bool,
+    /// The least and the greatest number of rows that it can have.
+    #[serde(skip)]
+    pub count: RangeInclusive<u64>,
 }
 
 impl RestorePlan {
@@ -52,6 +56,11 @@ impl RestorePlan {
         })
     }
 
+    /// The collections that exist, the largest first.
+    pub(crate) fn list_collections(&self) -> Vec<CollectionRows> {
+        list_collections(self)
+    }
+
     /// One line that says what is restored.
     pub fn headline(&self) -> String {
         format!("Restore of {}", self.describe_point())
@@ -65,7 +74,7 @@ impl RestorePlan {
 
         let rows = self.rows.as_ref();
         let until_ms = rows.map_or(self.at_ms, |rows| rows.until_ms);
-        let until = until_ms.to_readable();
+        let until = until_ms.to_readable() + rows.map_or("", |rows| rows.qualify_end());
         match rows.and_then(|rows| rows.keys_until_ms).filter(|keys_ms| keys_ms.seconds() < until_ms.seconds()) {
             Some(keys_ms) => {
                 format!("{what} as of {} ({point}), with its inserts and deletes up to {until}.", keys_ms.to_readable())
@@ -81,7 +90,8 @@ impl RestorePlan {
         if is_listed || !self.not_restored.iter().any(|loss| matches!(loss, Loss::OfCatalog(_))) {
             return Ok(());
         }
-        writeln!(f, "  inserts and deletes after {}: the restored rows end at that time", rows.until_ms)
+        let end = if rows.is_end_open() { "" } else { ": the restored rows end at that time" };
+        writeln!(f, "  {}{end}", describe_lost_writes(&rows.until_ms.to_string(), rows.is_end_open()))
     }
 
     /// What was interrupted or is needed beside the restore, and the other important notes.
@@ -171,6 +181,8 @@ pub(super) fn list_collections(plan: &RestorePlan) -> Vec<CollectionRows> {
     let replayed: BTreeMap<_, _> = replayed.map(|one| (one.id, &one.rows)).collect();
     let describe = |database: &str, collection: &CollectionDescription| {
         let replayed = replayed.get(&collection.id);
+        let rows = collection.rows.unsigned_abs().saturating_add(replayed.map_or(0, |rows| rows.inserts));
+        let deletes = collection.deletes.unsigned_abs().saturating_add(replayed.map_or(0, |rows| rows.deletes));
         CollectionRows {
             name: if database == "default" {
                 collection.name.clone()
@@ -178,8 +190,10 @@ pub(super) fn list_collections(plan: &RestorePlan) -> Vec<CollectionRows> {
                 format!("{database}.{}", collection.name)
             },
             aliases: collection.aliases.clone(),
-            rows: collection.rows.unsigned_abs().saturating_add(replayed.map_or(0, |rows| rows.inserts)),
-            deletes: collection.deletes.unsigned_abs().saturating_add(replayed.map_or(0, |rows| rows.deletes)),
+            rows,
+            deletes,
+            // a delete may name a key that has no row
+            count: plan.counted_rows.get(&collection.id).cloned().unwrap_or(rows.saturating_sub(deletes)..=rows),
             has_uncounted_writes: plan.rows.is_none() && plan.changes.iter().any(|change| change.queue_kept),
         }
     };
@@ -205,24 +219,20 @@ fn write_collections(f: &mut Formatter<'_>, all: &[CollectionRows]) -> fmt::Resu
         aliases => printable(format!("{} (alias {})", one.name, aliases.join(", "))),
     };
     let name_width = shown.iter().map(|one| title(one).chars().count()).max().unwrap_or(0);
-    // A delete may name a key that has no row.
-    let count = |one: &CollectionRows| match one.deletes.min(one.rows) {
-        0 => grouped(one.rows),
-        deletes => format!("{} to {}", grouped(one.rows - deletes), grouped(one.rows)),
-    };
+    let count = |one: &CollectionRows| count_range(&one.count, grouped);
     let rows_width = shown.iter().map(|one| count(one).len()).max().unwrap_or(0);
 
     if !shown.is_empty() {
         writeln!(f)?;
     }
     for one in shown {
-        let unit = if one.rows == 1 { "row" } else { "rows" };
+        let unit = if *one.count.end() == 1 { "row" } else { "rows" };
         writeln!(f, "  {:name_width$}  {:>rows_width$} {unit}", title(one), count(one))?;
     }
     if !others.is_empty() {
         writeln!(f, "  and {}", plural(others.len() as u64, "smaller collection"))?;
     }
-    if shown.iter().any(|one| one.deletes.min(one.rows) > 0) {
+    if shown.iter().any(|one| one.count.start() < one.count.end()) {
         writeln!(f, "{ROW_RANGES_NOTE}")?;
     }
     if all.iter().any(|one| one.has_uncounted_writes) {
@@ -252,13 +262,14 @@ mod tests {
 
     #[test]
     fn only_a_range_of_rows_is_explained() {
-        let write = |deletes| {
-            let name = "birds".to_owned();
-            let birds = [CollectionRows { name, aliases: Vec::new(), rows: 55, deletes, has_uncounted_writes: false }];
+        let write = |deletes: u64| {
+            let (name, aliases, count) = ("birds".to_owned(), Vec::new(), 55 - deletes..=55);
+            let birds = [CollectionRows { name, aliases, rows: 55, deletes, has_uncounted_writes: false, count }];
             fmt::from_fn(|f| write_collections(f, &birds)).to_string()
         };
 
         assert_eq!(write(0).trim(), "birds  55 rows");
-        assert!(write(8).contains("47 to 55 rows\n  Some counts are ranges"), "{}", write(8));
+        assert!(write(8).contains("47 to 55 rows\n  Some counts are not exact"), "{}", write(8));
+        assert!(write(55).contains("birds  at most 55 rows\n  Some counts are not exact"), "{}", write(55));
     }
 }

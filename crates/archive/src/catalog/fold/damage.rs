@@ -130,14 +130,16 @@ impl Catalog {
         self.damaged_uses.remove(path);
     }
 
-    pub(super) fn drilled(&mut self, seq: Seq, at_ms: UnixMillis, drilled: &Drilled) {
+    pub(in crate::catalog) fn drilled(&mut self, seq: Seq, at_ms: UnixMillis, drilled: &Drilled) {
         if drilled.ok {
             let mark = VerifiedMark { at_ms, depth: Depth::Sample, up_to: drilled.revision };
             if let Some(full) = self.full_mut(drilled.full) {
                 full.verified = Some(mark);
             }
         }
-        remember(&mut self.drills, Past { seq, at_ms, what: drilled.clone() });
+        let drill = Past { seq, at_ms, what: drilled.clone() };
+        self.settle_drills(&drill);
+        remember(&mut self.drills, drill);
     }
 
     fn chain_files(&self, full: Seq, up_to: Revision) -> Vec<StoredPath> {

@@ -12,19 +12,20 @@ use std::collections::BTreeSet;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::catalog::{Remains, UNKNOWN_CLUSTER};
+use eyrie_archive::encryption::UNKNOWN_KEY;
 use eyrie_archive::record::Source;
 use eyrie_archive::{ArchiveId, Catalog, Seq, StoredPath, names};
 use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::{Bucket, Created};
 use eyrie_object_storage::ids;
 use eyrie_repository::archive::catalog::{self, guest_id, is_dead};
-use eyrie_repository::archive::key_rings;
+use eyrie_repository::archive::{download, index, key_rings};
 use eyrie_repository::config::Config;
 use eyrie_repository::limits::WRITER_QUIET;
 use eyrie_repository::progress::Reporter;
 use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
 use eyrie_text::{advice, command};
-use futures::TryStreamExt;
+use futures::{StreamExt, TryStreamExt};
 
 use super::repair;
 
@@ -37,6 +38,8 @@ pub struct CatalogPlan {
     pub damaged: Vec<String>,
     /// Files of row logs that the catalog does not name.
     pub unused_row_files: u64,
+    /// Objects that none of the given private keys opens.
+    pub unopened: u64,
     /// Whether a checkpoint file was left, which has holds and row logs.
     pub has_checkpoint: bool,
     is_written: bool,
@@ -55,6 +58,7 @@ pub async fn prepare(archive: &Archive, config: &Config) -> Result<CatalogPlan> 
                 catalog,
                 damaged: Vec::new(),
                 unused_row_files: 0,
+                unopened: 0,
                 has_checkpoint: false,
                 is_written: true,
             });
@@ -92,10 +96,15 @@ pub async fn prepare(archive: &Archive, config: &Config) -> Result<CatalogPlan> 
         remains.sealed_to.retain(|key| !is_removed(key));
     }
 
+    let unopened = count_unopened_objects(archive, &Catalog::rebuild(&remains, guest_id(), UnixMillis::now())?).await?;
+    if unopened > 0 {
+        remains.keys.push(UNKNOWN_KEY.into());
+    }
+
     let catalog = Catalog::rebuild(&remains, guest_id(), UnixMillis::now())?;
     let unused_row_files = remains.row_files.iter().filter(|path| !catalog.names(path)).count() as u64;
     let has_checkpoint = remains.checkpoint.is_some();
-    Ok(CatalogPlan { catalog, damaged: found.damaged, unused_row_files, has_checkpoint, is_written: false })
+    Ok(CatalogPlan { catalog, damaged: found.damaged, unused_row_files, unopened, has_checkpoint, is_written: false })
 }
 
 /// Writes the catalog, and then its object index.
@@ -130,6 +139,18 @@ pub async fn write(archive: &Archive, plan: &CatalogPlan, reporter: &Reporter) -
     // replicas get their key rings from the catalog
     let reading = archive.read_catalog().await?;
     super::keys::reconcile(&mut catalog::Writer::visit(bucket, reading, options).await?).await
+}
+
+/// Objects outlast the snapshots of their time, so keys that open all snapshots may not open them.
+async fn count_unopened_objects(archive: &Archive, catalog: &Catalog) -> Result<u64> {
+    let bucket = archive.bucket();
+    let index = index::rebuild::read(bucket, catalog, None, &archive.identities).await?.index;
+    let checks = futures::stream::iter(index.entries())
+        .map(|entry| async move { download::needs_another_key(bucket, &archive.identities, &entry).await });
+    checks
+        .buffer_unordered(archive.parallel())
+        .try_fold(0, async |count, is_closed| Ok(count + u64::from(is_closed)))
+        .await
 }
 
 /// The highest record number that any name has.

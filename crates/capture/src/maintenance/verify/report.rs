@@ -1,12 +1,12 @@
 //! The report of a verification, machine-readable and as text.
 
+use eyrie_archive::assessment::{DamagedFiles, Evidence, EvidenceDepth, Finding as OpenFinding};
 use eyrie_archive::index::ReferencedRange;
 use eyrie_archive::names::{self, PackId};
 use eyrie_archive::record::{Depth, Verified};
 use eyrie_archive::verify::{Check, Loss, Part, VerifyPlan, loss, lost_metadata};
 use eyrie_archive::{
-    ArchiveId, Catalog, Cause, Completeness, Damage, Link, MissingData, RecordBody, Revision, RevisionRange, Seq,
-    StoredPath, Verdict,
+    ArchiveId, Catalog, Cause, Damage, Link, MissingData, RecordBody, Revision, RevisionRange, Seq, StoredPath, Verdict,
 };
 use eyrie_paged::PagedList;
 use eyrie_repository::wording::plural;
@@ -65,6 +65,9 @@ pub struct Report {
     /// Whether records are damaged that nothing replaces, so that a writer must accept the damage.
     #[serde(skip)]
     pub has_lost_records: bool,
+    /// What the catalog says with the results, and the damage of the records that a restore reads.
+    #[serde(skip)]
+    recorded: Evidence,
     /// The records that follow the results.
     #[serde(skip)]
     pub(super) addenda: Vec<Verified>,
@@ -157,6 +160,7 @@ impl Report {
             has_damaged_key_files: false,
             lacks_first_record: false,
             has_lost_records: false,
+            recorded: Evidence::default(),
             addenda: Vec::new(),
             wrong: Vec::new(),
             wrong_objects: PagedList::new(),
@@ -207,10 +211,36 @@ impl Report {
         !self.notes.is_empty() || self.damaged.iter().any(|finding| finding.is == Part::Index)
     }
 
-    /// Whether the newest point in time can be restored, or an earlier one while its objects are being copied.
-    pub fn is_newest_restorable(&self) -> bool {
-        let is_pending = |newest: &Verdict| newest.state == Completeness::ObjectsPending && self.restorable.is_some();
-        self.newest.as_ref().is_some_and(|newest| newest.is_restorable() || is_pending(newest))
+    /// The first damage that was found.
+    pub fn describe_first_damage(&self) -> String {
+        let first = self.catalog.first().map(|one| one.what.clone());
+        let first = first.or_else(|| self.damaged.first().map(|one| format!("{}: {}", one.path, one.what)));
+        first.unwrap_or_else(|| self.notes.join("; "))
+    }
+
+    /// All damage that was found, also that which no record can name.
+    pub fn summarize_damage(&self) -> Option<DamagedFiles> {
+        let affects_newest = self.is_index_damaged()
+            || self.recorded.findings.iter().any(|finding| match finding {
+                OpenFinding::CatalogDamaged(_) => true,
+                OpenFinding::FilesDamaged(files) => files.affects_newest,
+                _ => false,
+            });
+        self.is_damaged().then(|| DamagedFiles {
+            affects_newest,
+            count: (self.damaged_files + self.catalog.len() as u64).max(1),
+            example: self.describe_first_damage(),
+            depth: EvidenceDepth::Verification,
+            is_frozen: false,
+        })
+    }
+
+    /// The catalog's evidence, with everything that this verification has found.
+    pub fn to_evidence(&self) -> Evidence {
+        let mut evidence = self.recorded.clone();
+        evidence.findings.extend(self.summarize_damage().map(OpenFinding::FilesDamaged));
+        evidence.findings.extend(self.describe_unseen().map(OpenFinding::FilesUnchecked));
+        evidence
     }
 
     /// The results as catalog records.
@@ -220,9 +250,11 @@ impl Report {
 
     /// `catalog` includes the results of this verification.
     pub(super) fn add_verdict(&mut self, catalog: &Catalog) {
-        let protection = catalog.protection();
-        self.newest = protection.newest;
-        self.restorable = protection.restorable;
+        let Evidence { protection, findings, .. } = Evidence::of_catalog(catalog, &[]);
+        self.newest = protection.as_ref().and_then(|known| known.newest.clone());
+        self.restorable = protection.as_ref().and_then(|known| known.restorable.clone());
+        self.recorded.protection = protection;
+        self.recorded.findings.extend(findings);
 
         for line in catalog.spans() {
             for stretch in line.stretches {
@@ -248,6 +280,8 @@ impl Report {
             |one: &Damage| one.place() == Seq::FIRST && matches!(one, Damage::Missing { .. } | Damage::Changed { .. });
         self.lacks_first_record = damage.iter().any(is_first);
         self.has_lost_records = damage.iter().filter_map(Damage::lost_range).any(|(from, _)| from > begins);
+        let read_by_restores = damage.iter().filter(|one| one.is_read_from(begins));
+        self.recorded.findings.extend(read_by_restores.cloned().map(OpenFinding::CatalogDamaged));
         self.catalog = damage
             .into_iter()
             .map(|one| {

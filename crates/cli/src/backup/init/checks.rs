@@ -1,10 +1,8 @@
 //! Sends a real request over each connection of the agent, from where it runs.
 
-use std::net::{IpAddr, ToSocketAddrs};
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
+use eyrie_agent::assessment::{SharedPlace, is_same_server};
 use eyrie_agent::{Followed, locate, send_test_notice};
 use eyrie_capture::QueueRetention;
 use eyrie_milvus::Roots;
@@ -225,50 +223,17 @@ fn compare_places(
     archive: &Bucket,
     objects: &Bucket,
 ) -> Result<Option<String>> {
-    let folder_of = |bucket: &BucketConfig| match &bucket.url {
-        BucketUrl::File(path) => Some(path.clone()),
-        _ => None,
+    let own = match &milvus.bucket.url {
+        BucketUrl::File(_) => milvus.bucket.url.clone(),
+        url => url.join(&milvus.root_path),
     };
-    let (server, of_milvus) = (addresses(&archive.server()), addresses(&objects.server()));
-    let is_same_server = archive.server() == objects.server() || server.iter().any(|one| of_milvus.contains(one));
-    let own = match folder_of(&milvus.bucket) {
-        Some(_) => milvus.bucket.url.clone(),
-        None => milvus.bucket.url.join(&milvus.root_path),
-    };
-    if is_same_server && config.archive.url.overlaps(&own) {
+    if config.archive.url.overlaps(&own) && is_same_server(archive, objects) {
         let cause = format!("the archive overlaps {own}, where Milvus deletes files");
         return Err(wrong(cause, "pass another bucket, prefix or folder in --archive"));
     }
 
-    let shared = match folder_of(&config.archive) {
-        Some(folder) => {
-            let queue = milvus.queue.as_ref().and_then(QueueConfig::folder).map(Path::to_owned);
-            let mut of_milvus = folder_of(&milvus.bucket).into_iter().chain(queue);
-            if of_milvus.any(|path| device(&path) == device(&folder)) {
-                "on the same disk as Milvus's data. If that disk is lost, the backup is lost too"
-            } else {
-                "a folder. Unless the folder is mounted from another server, the backup would be lost with this machine"
-            }
-        }
-        None if is_same_server => "on the same host as Milvus's objects. If that host is lost, the backup is lost too",
-        None if server.iter().any(IpAddr::is_loopback) => {
-            "on this machine. If this machine is lost, the backup is lost too"
-        }
-        None => return Ok(None),
-    };
-    Ok(Some(format!("the archive is {shared}.\n  Use a bucket on another server, or add a replica (docs/replicas.md)")))
-}
-
-/// The addresses of the host in a URL.
-fn addresses(url: &str) -> Vec<IpAddr> {
-    let authority = url.split_once("://").map_or(url, |(_, rest)| rest).split('/').next().unwrap_or_default();
-    let found = authority.to_socket_addrs().or_else(|_| format!("{authority}:0").to_socket_addrs());
-    found.into_iter().flatten().map(|address| address.ip()).collect()
-}
-
-/// The file system of a path that need not exist yet.
-fn device(path: &Path) -> Option<u64> {
-    path.ancestors().find_map(|path| path.metadata().ok()).map(|metadata| metadata.dev())
+    let advice = "Use a bucket on another server, or add a replica (docs/replicas.md)";
+    Ok(SharedPlace::of_all_copies(config).map(|shared| format!("the archive is {shared}.\n  {advice}")))
 }
 
 fn name(bucket: &Bucket) -> String {

@@ -240,7 +240,7 @@ impl Site for FakeSite {
 }
 
 fn birds(rows: u64) -> Collection {
-    Collection { id: 1, name: "default.birds".into(), rows, deletes: 0 }
+    Collection { id: 1, name: "default.birds".into(), rows, deletes: 0, counted: None }
 }
 
 fn healthy() -> Live {

@@ -102,7 +102,7 @@ impl PreparedRestore {
         let may_skip_flush =
             self.plan.warnings.iter().any(|one| matches!(one, Warning::Rows(RowWarning::FlushMayBeSkipped)));
         let when = if may_skip_flush { "two minutes after Milvus is ready" } else { "when Milvus is ready" };
-        let text = format!("{when}, check the result. Let clients write only if the first line is exactly OK");
+        let text = format!("{when}, check the result. Let clients write only if the check passes");
         let command = format!("{} --config {}", command_name!("check"), quote(&file));
         Some(NextStep { commands: vec![command], ..NextStep::new(text) })
     }

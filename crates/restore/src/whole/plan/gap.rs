@@ -13,6 +13,7 @@ use eyrie_repository::{Error, ErrorKind, Result, When};
 
 use super::fallback::Attempt;
 use super::prepare::{PreparedRestore, plan_once};
+use crate::render::Operation;
 use crate::whole::Request;
 
 /// Milvus forgets an import after three hours. Over a longer period, equal keys do not show that there was none.
@@ -49,8 +50,13 @@ impl Attempt<'_> {
     /// The newer point that a plan has passed over because it lacks objects, unless the user has chosen.
     fn find_incomplete_point(&self, prepared: &PreparedRestore) -> Option<PartialRestore> {
         let request = self.request;
-        let replaces_milvus = request.replaces_source() && request.key_changes().is_some();
-        if !replaces_milvus || request.partial || request.point.when != When::Default {
+        // A drill must fail where the restore that it tests would refuse.
+        let is_restore_or_drill = request.replaces_source() || request.operation() == Operation::Drill;
+        if !is_restore_or_drill
+            || request.key_changes().is_none()
+            || request.partial
+            || request.point.when != When::Default
+        {
             return None;
         }
 

@@ -38,10 +38,13 @@ mod sameness;
 mod statistics;
 mod unchecked;
 
+use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::RangeInclusive;
 
 use eyrie_archive::restore::RestoreSteps;
 use eyrie_archive::{Revision, TimelineId, UnixMillis};
+use eyrie_milvus::ids::CollectionId;
 use eyrie_milvus::{Description, TransformReport};
 use eyrie_repository::Point;
 use eyrie_repository::findings::{Loss, Warning};
@@ -67,6 +70,9 @@ use crate::render::{Findings, write_list};
 /// A restore plan. Formats with all details; see [`RestorePlan::summary`].
 #[derive(Debug, Clone, Serialize)]
 pub struct RestorePlan {
+    /// The numbers of rows that are known better than from the metadata.
+    #[serde(skip)]
+    pub counted_rows: BTreeMap<CollectionId, RangeInclusive<u64>>,
     /// The id of the archive.
     pub archive: String,
     /// Its address.

@@ -122,6 +122,7 @@ impl<'p> Planner<'p> {
 
         let read_bytes = metadata::stored_bytes(point);
         let plan = RestorePlan {
+            counted_rows: Default::default(),
             archive: self.catalog.archive().to_string(),
             from: archive.to_string(),
             point: self.chosen,

@@ -1,6 +1,7 @@
 //! Decides which point in time a request means. Stops where the default would lose data, and warns where the choice
 //! may surprise.
 
+use eyrie_archive::default_restore::{DefaultRequest, DefaultRestore, Refusal};
 use eyrie_archive::names;
 use eyrie_archive::{
     Catalog, Completeness, LostData, MissingData, PointInTime, RestoreRequest, Revision, Scope, SourceLoss, Timeline,
@@ -23,12 +24,17 @@ pub(super) struct Decision {
 
 /// If the store has lost everything, the default is the last point before that. Returns the warning that says so.
 pub(super) fn move_default_before_loss(catalog: &Catalog, request: &mut Request) -> Option<Warning> {
-    if request.point != RequestedPoint::default() || request.invocation.accepts_loss {
+    if request.point != RequestedPoint::default() {
         return None;
     }
-    let loss = catalog.source_loss().filter(SourceLoss::is_lost_store)?;
+    let DefaultRestore::BeforeLoss { loss, .. } = choose_default(catalog, None, request) else { return None };
     request.point = RequestedPoint::before(&loss);
     Some(Warning::WentBeforeLoss(loss))
+}
+
+fn choose_default(catalog: &Catalog, timeline: Option<&Timeline>, request: &Request) -> DefaultRestore {
+    let needs_objects = request.restores_objects() && !request.partial;
+    catalog.default_restore(DefaultRequest { timeline, needs_objects, accepts_loss: request.invocation.accepts_loss })
 }
 
 /// Resolves the requested point in time.
@@ -42,7 +48,13 @@ pub(super) async fn decide(archive: &Archive, catalog: &Catalog, request: &Reque
     let asked = Point::new(catalog, asked.at, line.id, of_metadata.revision())?;
     let choice = Choice { archive, catalog, request, line, asked };
 
-    let mut warnings = Vec::from_iter(choice.check_loss()?);
+    if choice.is_default()
+        && let DefaultRestore::Refused(refusal) = choose_default(catalog, Some(line), request)
+    {
+        choice.refuse(refusal).await?;
+    }
+
+    let mut warnings = Vec::from_iter(choice.warn_of_loss());
     warnings.extend(of_metadata.outage.map(|outage| Warning::InOutage { timeline: line.id, outage }));
 
     let point = match choice.choose_with_objects().await {
@@ -51,7 +63,7 @@ pub(super) async fn decide(archive: &Archive, catalog: &Catalog, request: &Reque
         Err(error) => return Err(error),
     };
 
-    warnings.extend(choice.check_fallback(point.revision()).await?);
+    warnings.extend(choice.warn_of_fallback(point.revision()).await);
     let mut chosen = asked;
     chosen.revision = point.revision();
     let faults = choice.line.all_segment_faults().chain(&choice.line.mended_faults);
@@ -90,40 +102,54 @@ struct Choice<'a> {
 }
 
 impl Choice<'_> {
-    /// Stops if the default point in time follows a large loss; returns a warning if the user chose such a point.
-    fn check_loss(&self) -> Result<Option<Warning>> {
-        let loss = self.catalog.source_loss().filter(|loss| self.follows(loss));
-        let Some(loss) = loss.filter(|_| !self.request.invocation.accepts_loss) else { return Ok(None) };
-
-        if loss.is_clean_up() {
-            return Ok(Some(Warning::FollowsCleanUp(loss)));
-        }
-        let verdict = self.catalog.verdict(self.catalog.required_timeline(loss.timeline)?, loss.revision);
-        let is_partial = !verdict.is_restorable() && self.request.restores_objects();
-        if !self.is_default() {
-            return Ok(Some(Warning::FollowsLoss { loss, is_partial }));
-        }
-
-        let may_run = self.request.invocation.has_bucket && loss.timeline == self.line.id;
-        let remedy = Remedy::ChooseSideOfLoss {
-            before: RequestedPoint::before(&loss),
-            is_partial,
-            may_restore_collections: may_run && matches!(loss.what, LostData::Collections { .. }),
+    /// Fails with the choices that the user has.
+    async fn refuse(&self, refusal: Refusal) -> Result<()> {
+        let (cause, remedy) = match refusal {
+            // the choice of the point says which files are missing
+            Refusal::NoPoint => return Ok(()),
+            Refusal::Loss(loss) => {
+                let may_run = self.request.invocation.has_bucket && loss.timeline == self.line.id;
+                let remedy = Remedy::ChooseSideOfLoss {
+                    before: RequestedPoint::before(&loss),
+                    is_partial: self.is_partial_before(&loss),
+                    may_restore_collections: may_run && matches!(loss.what, LostData::Collections { .. }),
+                };
+                (format!("etcd has lost data: {loss}"), remedy)
+            }
+            Refusal::FewCollections { complete, has, newest_has } => {
+                let newest = self.line.newest_revision().unwrap_or(complete);
+                let cause = format!(
+                    "revision {complete} is the newest complete point in time, but has only {has} of {newest_has} \
+                     collections; {}",
+                    describe_newest(newest, &self.catalog.verdict(self.line, newest))
+                );
+                let remedy = match self.find_partial_after(complete).await {
+                    Some(PartialRestore { is_bucket_used, .. }) if self.request.operation() != Operation::Drill => {
+                        Remedy::RestoreAroundGap { is_bucket_used }
+                    }
+                    _ => Remedy::ChooseRevision { complete, point: RequestedPoint::revision(self.line.id, complete) },
+                };
+                (cause, remedy)
+            }
         };
-        Err(Error::new(ErrorKind::NotRestorable, format!("etcd has lost data: {loss}")).advise(remedy))
+        Err(Error::new(ErrorKind::NotRestorable, cause).advise(remedy))
     }
 
-    /// Whether the requested revision has suffered the loss.
-    fn follows(&self, loss: &SourceLoss) -> bool {
-        if (self.line.id, self.asked.revision) <= (loss.timeline, loss.revision) {
-            return false;
+    /// The warning for a point in time that follows a large loss.
+    fn warn_of_loss(&self) -> Option<Warning> {
+        let loss = self.catalog.source_loss().filter(|_| !self.request.invocation.accepts_loss)?;
+        if !loss.affects(self.line, self.asked.revision) {
+            None
+        } else if loss.is_clean_up() {
+            Some(Warning::FollowsCleanUp(loss))
+        } else {
+            Some(Warning::FollowsLoss { is_partial: self.is_partial_before(&loss), loss })
         }
-        match loss.what {
-            LostData::Collections { had, .. } => {
-                self.collections_at(self.asked.revision).is_none_or(|has| has * 2 < had)
-            }
-            LostData::OtherCollections | LostData::Milvus | LostData::Keys { .. } => self.line.id != loss.timeline,
-        }
+    }
+
+    /// Whether a restore of the point in time before a loss needs `--partial`.
+    fn is_partial_before(&self, loss: &SourceLoss) -> bool {
+        self.request.restores_objects() && !self.catalog.is_complete_before(loss)
     }
 
     /// The recovery point with the objects that the request needs.
@@ -142,10 +168,7 @@ impl Choice<'_> {
             (false, _) => Scope::MetadataOnly,
         };
 
-        // The index is rebuilt from the stored files, and the planner checks that no object is missing.
-        let has_damaged_index =
-            matches!(self.catalog.lack(self.line, self.asked.revision), Some(MissingData::DamagedIndex { .. }));
-        if has_damaged_index && self.line.mirrored_to >= Some(self.asked.revision) {
+        if self.catalog.lacks_only_index(self.line, self.asked.revision) {
             return Ok(choose(Scope::Partial).await?.without_lack());
         }
 
@@ -170,36 +193,17 @@ impl Choice<'_> {
         (is_around_gap && !self.line.rows.is_empty()).then_some(copied)
     }
 
-    /// Warns if `latest` is not the newest archived revision. Stops if the default lacks most of its collections.
-    async fn check_fallback(&self, chosen: Revision) -> Result<Option<Warning>> {
+    /// Warns if `latest` is not the newest archived revision.
+    async fn warn_of_fallback(&self, chosen: Revision) -> Option<Warning> {
         let newest = self.line.newest_revision().filter(|newest| *newest > chosen);
-        let Some(newest) = newest.filter(|_| self.request.point.at() == PointInTime::Latest) else { return Ok(None) };
-        let verdict = self.catalog.verdict(self.line, newest);
-        let partial =
-            if self.asked.revision > chosen { Some(restore_in_part(self.request, self.asked).await) } else { None };
+        let newest = newest.filter(|_| self.request.point.at() == PointInTime::Latest)?;
+        let verdict = Box::new(self.catalog.verdict(self.line, newest));
+        Some(Warning::NotNewest { chosen, newest, verdict, partial: self.find_partial_after(chosen).await })
+    }
 
-        let has = self.collections_at(chosen).unwrap_or(u64::MAX);
-        let newest_has = self.collections_at(newest).unwrap_or(0);
-        if self.is_default()
-            && !self.request.partial
-            && verdict.state == Completeness::ObjectsMissing
-            && newest_has > has.saturating_mul(2)
-        {
-            let cause = format!(
-                "revision {chosen} is the newest complete point in time, but has only {has} of {newest_has} \
-                 collections; {}",
-                describe_newest(newest, &verdict)
-            );
-            let point = RequestedPoint::revision(self.line.id, chosen);
-            let remedy = match partial {
-                Some(PartialRestore { is_bucket_used, .. }) if self.request.operation() != Operation::Drill => {
-                    Remedy::RestoreAroundGap { is_bucket_used }
-                }
-                _ => Remedy::ChooseRevision { complete: chosen, point },
-            };
-            return Err(Error::new(ErrorKind::NotRestorable, cause).advise(remedy));
-        }
-        Ok(Some(Warning::NotNewest { chosen, newest, verdict: Box::new(verdict), partial }))
+    /// The restore of what exists of the requested point, if that is later than a complete revision.
+    async fn find_partial_after(&self, complete: Revision) -> Option<PartialRestore> {
+        if self.asked.revision > complete { Some(restore_in_part(self.request, self.asked).await) } else { None }
     }
 
     /// Adds what works although objects are missing in the archive.
@@ -216,10 +220,6 @@ impl Choice<'_> {
             complete,
             instances: self.line.source.milvus_roots.clone(),
         })
-    }
-
-    fn collections_at(&self, revision: Revision) -> Option<u64> {
-        self.line.summary_at(revision).map(|known| known.summary.collections)
     }
 
     /// Whether the user has named no point in time.

@@ -1,10 +1,13 @@
 //! Makes the plan of a restore, and keeps what its execution needs.
 
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::{Catalog, Damage, Entry, KeysNeeded, PointInTime, RestoreRequest, Revision, Scope, Seq};
 use eyrie_message_queue::Queue;
+use eyrie_milvus::ids::CollectionId;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_repository::archive::detour::Detour;
@@ -48,6 +51,11 @@ impl PreparedRestore {
     /// The plan.
     pub fn plan(&self) -> &RestorePlan {
         &self.plan
+    }
+
+    /// Gives the plan better numbers of rows.
+    pub fn set_counted_rows(&mut self, counts: BTreeMap<CollectionId, RangeInclusive<u64>>) {
+        self.plan.counted_rows = counts;
     }
 
     /// Reads the files of its point.

@@ -71,6 +71,8 @@ pub(crate) struct ArchivedRows {
     pub(super) revision_ms: UnixMillis,
     /// The keys are known to have been current until then.
     pub(super) keys_until_ms: UnixMillis,
+    /// Whether the queue may have been read after the store was last seen.
+    pub(super) has_outlived_keys: bool,
     /// Later messages are left out.
     pub(crate) cut: HybridTs,
     /// The result has every write that was acknowledged before this time.
@@ -197,6 +199,8 @@ impl RowSource<'_> {
             is_streaming: reach.log.start.is_streaming,
             revision_ms: self.at_ms,
             keys_until_ms: metadata_ms,
+            has_outlived_keys: wanted_ms == END
+                && self.catalog.head_at_ms().since(metadata_ms) > MILVUS_CLOCK_LEAD_MAX_MS,
             cut,
             until_ms,
             unread,

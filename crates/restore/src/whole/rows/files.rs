@@ -19,7 +19,7 @@ use eyrie_repository::findings::RowWarning;
 
 use super::archived::warn_of_skipped;
 use super::{ArchivedRows, RowSource};
-use crate::limits::RESCUE_UNNOTICED_MS;
+use crate::limits::{RESCUE_UNNOTICED_MS, STOPPED_CLOCK_MARGIN_MS};
 use crate::whole::rows::rescue::RescuedRows;
 
 /// A file with messages.
@@ -146,7 +146,15 @@ impl ArchivedRows {
         if self.until_ms.max(end_ms).since(self.keys_until_ms) > RESCUE_UNNOTICED_MS {
             self.warnings.push(RowWarning::RescuedWithoutKeys(self.keys_until_ms));
         }
+        self.has_outlived_keys = true;
         self.rescued = Some(rescued);
+    }
+
+    /// Whether messages may be later than their times say. Without etcd, Milvus takes writes for some seconds, but its
+    /// clock stops just before the time that it has last saved there.
+    pub(super) fn may_pass_stopped_clock(&self, saved_clock_ms: Option<u64>) -> bool {
+        let has_reached = |clock_ms: u64| self.cut.unix_ms().saturating_add(STOPPED_CLOCK_MARGIN_MS) >= clock_ms;
+        self.has_outlived_keys && saved_clock_ms.is_some_and(has_reached)
     }
 }
 

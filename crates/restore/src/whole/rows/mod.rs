@@ -107,7 +107,11 @@ pub struct RowsPlan {
     #[serde(skip)]
     pub woodpecker_prefix: Option<String>,
     /// Milvus will have the inserts and deletes up to this time.
+    #[serde(rename = "complete_until_ms")]
     pub until_ms: UnixMillis,
+    /// The same time if Milvus will have no later ones. `None` if its clock may have stopped before its last write.
+    #[serde(rename = "until_ms")]
+    pub end_ms: Option<UnixMillis>,
     /// The time of the last message, by Milvus's clock.
     #[serde(skip)]
     pub cut: HybridTs,
@@ -142,11 +146,24 @@ pub struct ReplayedCollection {
     pub rows: Replayed,
 }
 
+impl RowsPlan {
+    /// Whether Milvus may get writes that it has acknowledged after [`Self::until_ms`].
+    pub fn is_end_open(&self) -> bool {
+        self.end_ms.is_none()
+    }
+
+    /// What follows [`Self::until_ms`] in a sentence.
+    pub(crate) fn qualify_end(&self) -> &'static str {
+        if self.is_end_open() { " or later" } else { "" }
+    }
+}
+
 /// Formats as indented lines.
 impl fmt::Display for RowsPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { queue, until_ms, bytes, collections, .. } = self;
-        writeln!(f, "  message queue {queue}: the unflushed writes up to {until_ms} ({} read)", byte_size(*bytes))?;
+        let until = format!("{until_ms}{}", self.qualify_end());
+        writeln!(f, "  message queue {queue}: the unflushed writes up to {until} ({} read)", byte_size(*bytes))?;
         if let Some(old) = &self.rescued_from {
             writeln!(f, "    plus the writes that are not in the archive, from {old}")?;
         }

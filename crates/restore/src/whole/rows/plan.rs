@@ -390,6 +390,7 @@ impl PreparedRows {
             is_service: self.config == QueueConfig::Woodpecker && self.archived.positions.is_woodpecker_service(),
             woodpecker_prefix: self.woodpecker_prefix.clone(),
             until_ms: *until_ms,
+            end_ms: Some(*until_ms).filter(|_| !self.archived.may_pass_stopped_clock(milvus.clock_ms)),
             cut: self.archived.cut,
             files: files.len() as u64,
             bytes: files.iter().map(|one| one.file.stored.len).sum(),

@@ -1,0 +1,102 @@
+//! The evidence of a command that looks at a backup from outside.
+
+use async_recursion::async_recursion as boxed;
+use eyrie_archive::assessment::{Evidence, Finding, StoreFault};
+use eyrie_archive::{Catalog, Reading, UnixMillis};
+use eyrie_repository::archive::running_backup::is_backup_running;
+use eyrie_repository::config::Config;
+use eyrie_repository::{Archive, Error, ErrorKind, Result};
+
+use super::{AgentState, ReplicaCopy, agent_page, find_store_fault, replicas};
+use crate::Followed;
+
+/// What a command has read so far. Each further method adds evidence.
+#[derive(Debug, Default)]
+pub struct Examination {
+    /// The catalog; `None` if there is none, or it cannot be read.
+    pub reading: Option<Reading>,
+    /// The evidence.
+    pub evidence: Evidence,
+    /// The replicas, once they were read.
+    pub replicas: Vec<ReplicaCopy>,
+    /// The agent's alarms that answer none of the questions, once it was asked.
+    pub agent_warnings: Vec<String>,
+}
+
+impl Examination {
+    /// Reads the catalog, and looks up a sample of the files that the newest point in time needs.
+    ///
+    /// # Errors
+    /// There is no archive, or it cannot be read.
+    #[boxed]
+    pub async fn of_archive(archive: &Archive) -> Result<Self> {
+        let reading = archive.read_recent_catalog().await?;
+        let mut evidence = Evidence::of(&reading);
+        evidence.findings.extend(archive.probe(&reading.catalog).await?.map(Finding::FilesDamaged));
+        Ok(Self { reading: Some(reading), evidence, ..Self::default() })
+    }
+
+    /// The examination of an archive that could not be read.
+    pub fn of_failure(error: &Error) -> Self {
+        let findings = match error.kind {
+            ErrorKind::NoArchive => Vec::new(),
+            _ => vec![Self::classify(error)],
+        };
+        Self { evidence: Evidence { findings, ..Evidence::default() }, ..Self::default() }
+    }
+
+    /// The finding for an archive that had a catalog, and cannot be read now.
+    pub(crate) fn classify(error: &Error) -> Finding {
+        match error.kind {
+            ErrorKind::NoArchive | ErrorKind::ArchiveVanished | ErrorKind::CatalogDamaged => {
+                Finding::ArchiveEmptied(error.what())
+            }
+            _ => Finding::ArchiveUnreadable(error.to_string()),
+        }
+    }
+
+    /// The catalog, if it could be read.
+    pub fn catalog(&self) -> Option<&Catalog> {
+        self.reading.as_ref().map(|reading| &reading.catalog)
+    }
+
+    /// Reads the configured store, and what an agent on this machine has noted about a move of Milvus.
+    #[boxed]
+    pub async fn add_store(&mut self, config: &Config, archive: &Archive) {
+        let fault = match self.catalog() {
+            Some(catalog) => find_store_fault(config, archive, catalog).await,
+            None if config.source.endpoints.is_empty() => None,
+            None => Some(StoreFault::NotCompared),
+        };
+        self.evidence.findings.extend(fault.map(Finding::Store));
+        self.evidence.findings.extend(Followed::read(config).find_move(UnixMillis::now()).map(Finding::MilvusMoved));
+    }
+
+    /// Reads the catalog of each configured replica, and looks up a sample of its files.
+    #[boxed]
+    pub async fn add_replicas(&mut self, config: &Config) {
+        let archived_until = self.evidence.protection.as_ref().and_then(|known| known.metadata_until_ms);
+        let examine = |section| replicas::examine(config, section, archived_until);
+        for (copy, fault) in futures::future::join_all(config.replicas.iter().map(examine)).await {
+            self.evidence.findings.extend(fault.map(|fault| Finding::Replica { name: copy.name.clone(), fault }));
+            self.replicas.push(copy);
+        }
+    }
+
+    /// Adds what only the agent at `agent.listen` knows, such as damage in Milvus's bucket.
+    #[boxed]
+    pub async fn add_agent(&mut self, config: &Config) {
+        let (findings, warnings) = agent_page::read_alarms(config).await;
+        self.evidence.findings.extend(findings);
+        self.agent_warnings = warnings;
+    }
+
+    /// Whether a backup writes the archive.
+    pub fn agent_state(&self) -> AgentState {
+        match self.catalog() {
+            None => AgentState::Unknown,
+            Some(catalog) if is_backup_running(catalog) => AgentState::Running,
+            Some(_) => AgentState::Stopped,
+        }
+    }
+}

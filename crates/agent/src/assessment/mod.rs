@@ -1,0 +1,39 @@
+//! Gathers the evidence for [`assess`], and puts the result into words. No rule about the backup's health is here.
+//!
+//! ```text
+//! archive, store, replicas, agent ─▶ Examination ─▶ assess ─▶ words ─▶ Summary
+//! ```
+
+mod agent_page;
+mod examination;
+mod place;
+mod replicas;
+mod store;
+mod summary;
+mod words;
+
+use eyrie_archive::UnixMillis;
+use eyrie_archive::assessment::{Assessment, Evidence, Limits, assess};
+use eyrie_repository::config::Config;
+
+pub use self::examination::Examination;
+pub use self::place::{SharedPlace, is_same_server};
+pub(crate) use self::store::find_store_fault;
+pub use self::summary::{AgentState, ReplicaCopy, ShownFinding, ShownWarning, Situation, Summary};
+pub use self::words::{Advisor, describe, quote};
+pub(crate) use self::words::{MOVED_ADVICE, UNNAMED_ADVICE, advise_on_drill, advise_on_rows, write_drill_flags};
+
+/// The limits of a configuration, for a command that judges what the archive has, however old that is.
+pub fn limits_without_age(config: &Config) -> Limits {
+    Limits { accepts_loss: !config.keeps_before_loss(), needs_objects: config.milvus.is_some(), ..Limits::default() }
+}
+
+/// The limits of a configuration, with `agent.healthy-lag-secs`.
+pub fn limits_with_age(config: &Config) -> Limits {
+    Limits { max_age_ms: Some(config.agent.healthy_lag_secs.saturating_mul(1000)), ..limits_without_age(config) }
+}
+
+/// Assesses what the archive has, however old that is.
+pub fn assess_without_age(config: &Config, evidence: &Evidence) -> Assessment {
+    assess(evidence, &limits_without_age(config), UnixMillis::now())
+}

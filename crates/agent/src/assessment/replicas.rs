@@ -1,0 +1,45 @@
+//! Examines a replica by reading it.
+
+use eyrie_archive::UnixMillis;
+use eyrie_archive::assessment::{Finding, ReplicaFault};
+use eyrie_object_storage::crypto::Identities;
+use eyrie_repository::config::{Config, ReplicaSection};
+use eyrie_repository::{Archive, ErrorKind};
+
+use super::{Examination, ReplicaCopy, describe};
+use crate::limits::REPLICA_READ_LIMIT;
+
+/// `archived_until` is the time up to which the archive itself can be restored.
+pub(super) async fn examine(
+    config: &Config,
+    section: &ReplicaSection,
+    archived_until: Option<UnixMillis>,
+) -> (ReplicaCopy, Option<ReplicaFault>) {
+    let address = eyrie_text::safe_text(&section.archive.url.to_string());
+    let mut copy = ReplicaCopy { name: section.name.clone(), address, behind_ms: None };
+
+    let read =
+        async { Examination::of_archive(&Archive::open(&config.of_replica(section), &Identities::default())?).await };
+    let evidence = match tokio::time::timeout(REPLICA_READ_LIMIT, read).await {
+        Ok(Ok(examination)) => examination.evidence,
+        Ok(Err(error)) if error.kind == ErrorKind::NoArchive => return (copy, Some(ReplicaFault::Behind(None))),
+        Ok(Err(error)) => {
+            let fault = match Examination::classify(&error) {
+                Finding::ArchiveEmptied(cause) => ReplicaFault::Damaged(cause),
+                _ => ReplicaFault::Unreadable(error.what()),
+            };
+            return (copy, Some(fault));
+        }
+        Err(_) => return (copy, Some(ReplicaFault::Unreadable("it does not respond".into()))),
+    };
+
+    let copied_until = evidence.protection.and_then(|known| known.metadata_until_ms);
+    copy.behind_ms = copied_until.map(|until| archived_until.map_or(0, |archived| archived.since(until)));
+    let is_damage = |finding: &&Finding| matches!(finding, Finding::CatalogDamaged(_) | Finding::FilesDamaged(_));
+    let fault = match evidence.findings.iter().find(is_damage) {
+        Some(damage) => Some(ReplicaFault::Damaged(describe(damage))),
+        None if copy.behind_ms.is_some_and(|behind_ms| behind_ms <= section.max_lag.millis()) => None,
+        None => Some(ReplicaFault::Behind(copy.behind_ms)),
+    };
+    (copy, fault)
+}

@@ -1,0 +1,43 @@
+//! Finds out whether the configured store is the one whose history the archive has.
+
+use eyrie_archive::Catalog;
+use eyrie_archive::assessment::StoreFault;
+use eyrie_capture::tail::continuity::find_other_history;
+use eyrie_repository::config::Config;
+use eyrie_repository::receipt::RestoreReceipt;
+use eyrie_repository::source::Source;
+use eyrie_repository::{Archive, Result};
+
+use crate::limits::STORE_READ_LIMIT;
+
+/// `None` if the store was read, and continues the archive. Without a configured store, only a restore that has left its
+/// marker in the archive is found.
+pub(crate) async fn find_store_fault(config: &Config, archive: &Archive, catalog: &Catalog) -> Option<StoreFault> {
+    let has_marker = archive.has_restore_marker(catalog).await;
+    if config.source.endpoints.is_empty() {
+        return has_marker.then_some(StoreFault::RestoreNotFollowed);
+    }
+
+    let cause = match tokio::time::timeout(STORE_READ_LIMIT, compare(config, catalog, has_marker)).await {
+        Ok(Ok(fault)) => return fault,
+        Ok(Err(error)) => error.cause,
+        Err(_) => format!("no response within {} s", STORE_READ_LIMIT.as_secs()),
+    };
+    Some(if has_marker { StoreFault::RestoreNotFollowed } else { StoreFault::Unreadable(cause) })
+}
+
+async fn compare(config: &Config, catalog: &Catalog, has_marker: bool) -> Result<Option<StoreFault>> {
+    let source = Source::connect(&config.source()?).await?;
+    let (receipt, revision) = RestoreReceipt::read_with_revision(&source).await?;
+    let line = catalog.current();
+
+    Ok(if receipt.is_some_and(|receipt| receipt.is_new(catalog)) {
+        Some(StoreFault::RestoreNotFollowed)
+    } else if has_marker {
+        Some(StoreFault::NotTheRestored)
+    } else if Some(revision) < line.newest_revision() {
+        Some(StoreFault::Older)
+    } else {
+        find_other_history(&source, line).await?.map(StoreFault::Replaced)
+    })
+}

@@ -1,0 +1,407 @@
+//! The answer to "are we safe?" on one screen, for `eyrie status` and the console's first page. No I/O.
+
+use std::fmt;
+
+use eyrie_archive::assessment::{Answer, Answers, Assessment, EvidenceDepth, Finding, Judge, Question, Subject};
+use eyrie_archive::catalog::Past;
+use eyrie_archive::default_restore::DefaultRestore;
+use eyrie_archive::reach::Reach;
+use eyrie_archive::record::Drilled;
+use eyrie_archive::{Catalog, Completeness, Protection, UnixMillis};
+use eyrie_repository::config::Config;
+use eyrie_repository::wording::duration;
+use eyrie_text::{byte_size, command, safe_text};
+use serde::Serialize;
+
+use super::{Advisor, SharedPlace, describe, quote};
+use crate::notify::describe_receiver;
+
+/// A drill's time stops being an estimate when the archive has grown by this factor, and by [`GROWTH_MIN_BYTES`].
+const GROWTH_FACTOR_MAX: u64 = 2;
+const GROWTH_MIN_BYTES: u64 = 64 << 20;
+/// The findings that the text lists for each question; the others are counted.
+const FINDINGS_SHOWN_MAX: usize = 3;
+
+/// The questions in the order and the words of the text.
+const QUESTIONS: [(Question, &str); 3] = [
+    (Question::Restore, "The newest point can be restored"),
+    (Question::History, "History and replicas are intact"),
+    (Question::Milvus, "Milvus is well"),
+];
+
+/// Everything that a [`Summary`] is made from.
+#[derive(Debug, Clone)]
+pub struct Situation<'a> {
+    /// The present time.
+    pub now: UnixMillis,
+    /// The configuration.
+    pub config: &'a Config,
+    /// The catalog, if it could be read.
+    pub catalog: Option<&'a Catalog>,
+    /// What it says about the present.
+    pub protection: Option<&'a Protection>,
+    /// The answers.
+    pub assessment: &'a Assessment,
+    /// The configured replicas.
+    pub replicas: Vec<ReplicaCopy>,
+    /// Whether a backup runs.
+    pub agent: AgentState,
+    /// The agent's alarms that answer none of the questions.
+    pub agent_warnings: Vec<String>,
+    /// What all copies share with Milvus.
+    pub shared_place: Option<SharedPlace>,
+    /// Chooses the next steps.
+    pub advisor: Advisor,
+}
+
+/// Whether an agent or a `tail` writes the archive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum AgentState {
+    /// One does.
+    Running,
+    /// None does.
+    Stopped,
+    /// The archive cannot be read.
+    Unknown,
+}
+
+/// A replica.
+#[derive(Debug, Clone, Serialize)]
+pub struct ReplicaCopy {
+    /// Its name in the configuration.
+    pub name: String,
+    /// Its address.
+    pub address: String,
+    /// How far it is behind the archive; `None` if that is not known.
+    pub behind_ms: Option<u64>,
+}
+
+/// The state of a backup in words and in figures.
+#[derive(Debug, Clone, Serialize)]
+pub struct Summary {
+    /// Whether all three answers are yes.
+    pub ok: bool,
+    /// The result in one sentence.
+    pub headline: String,
+    /// The answers.
+    pub answers: Answers,
+    /// The open findings.
+    pub findings: Vec<ShownFinding>,
+    /// What does not change an answer, but should be known: standing risks, and the agent's own alarms.
+    pub warnings: Vec<ShownWarning>,
+    /// The answers and the figures below, in words.
+    pub lines: Vec<Line>,
+    /// The period of inserts and deletes that a restore would lose; `None` if that is not known.
+    pub rows_rpo_ms: Option<u64>,
+    /// The same for the metadata.
+    pub metadata_rpo_ms: Option<u64>,
+    /// How far back the archive goes.
+    pub reach: Option<Reach>,
+    /// The estimated time of a restore; `None` if no drill has measured it for an archive of this size.
+    pub restore_time_ms: Option<u64>,
+    /// When a restore of the newest point in time was last tested.
+    pub tested_at_ms: Option<UnixMillis>,
+    /// The archive's address.
+    pub archive: String,
+    /// The replicas.
+    pub replicas: Vec<ReplicaCopy>,
+    /// Whether a backup runs.
+    pub agent: AgentState,
+    /// The receivers of notifications.
+    pub notified: Vec<String>,
+}
+
+/// A finding with its words.
+#[derive(Debug, Clone, Serialize)]
+pub struct ShownFinding {
+    /// The name of its cause.
+    pub code: &'static str,
+    /// The most important question that it answers.
+    pub question: Question,
+    /// Its answer to that question.
+    pub answer: Answer,
+    /// What it is about.
+    pub subject: Subject,
+    /// How thorough its evidence is.
+    pub depth: EvidenceDepth,
+    /// What is wrong.
+    pub sentence: String,
+    /// What to do.
+    pub next: String,
+}
+
+/// A standing risk, or an alarm about the agent's own work.
+#[derive(Debug, Clone, Serialize)]
+pub struct ShownWarning {
+    /// What it is.
+    pub sentence: String,
+    /// What to do.
+    pub next: String,
+}
+
+/// One line of the text.
+#[derive(Debug, Clone, Serialize)]
+pub struct Line {
+    /// What it is about.
+    pub label: &'static str,
+    /// The answer.
+    pub text: String,
+}
+
+impl ShownFinding {
+    /// All findings of an assessment.
+    pub fn list(assessment: &Assessment, advisor: Advisor) -> Vec<Self> {
+        let show = |finding: &Finding| {
+            let (question, answer) = finding.main_effect();
+            let sentence = safe_text(&describe(finding));
+            let next = safe_text(&advisor.advise(finding));
+            Self {
+                code: finding.code(),
+                question,
+                answer,
+                subject: finding.subject(),
+                depth: finding.depth(),
+                sentence,
+                next,
+            }
+        };
+        assessment.findings.iter().map(show).collect()
+    }
+}
+
+impl ShownWarning {
+    /// The warning about copies that would all be lost with Milvus, unless the user has accepted that.
+    pub fn of_shared_place(place: Option<SharedPlace>, catalog: &Catalog) -> Option<Self> {
+        let place = place.filter(|_| !catalog.accepts_shared_place() && catalog.replica().is_none())?;
+        let next = format!(
+            "add a replica on another server (docs/replicas.md). To accept this risk, run {}",
+            quote(command!("acknowledge --shared-place"))
+        );
+        Some(Self { sentence: format!("the archive is {place}"), next })
+    }
+}
+
+impl Summary {
+    /// The summary of a situation.
+    pub fn of(situation: &Situation<'_>) -> Self {
+        let Situation { now, config, protection, assessment, .. } = *situation;
+        let mut summary = Self {
+            ok: assessment.answer_for(Judge::Status) == Answer::Yes,
+            headline: situation.write_headline(),
+            answers: assessment.answers,
+            findings: ShownFinding::list(assessment, situation.advisor),
+            warnings: situation.list_warnings(),
+            lines: Vec::new(),
+            rows_rpo_ms: protection.and_then(|known| known.rows_rpo_ms(now)),
+            metadata_rpo_ms: protection.and_then(|known| known.metadata_rpo_ms(now)),
+            reach: situation.catalog.and_then(Catalog::reach_in_time),
+            restore_time_ms: situation
+                .find_measured_drill()
+                .filter(|(_, has_grown)| !has_grown)
+                .map(|(drill, _)| drill.what.rto_ms),
+            tested_at_ms: situation.find_last_drill().map(|drill| drill.at_ms),
+            archive: safe_text(&config.archive.url.to_string()),
+            replicas: situation.replicas.clone(),
+            agent: situation.agent,
+            notified: config.agent.notify.iter().map(describe_receiver).collect(),
+        };
+
+        let answers = QUESTIONS.map(|(question, label)| match summary.answers.get(question) {
+            Answer::Yes => (label, "yes".to_owned()),
+            other => (label, other.name().to_uppercase()),
+        });
+        let figures = [
+            ("A restore now would lose", situation.describe_loss(&summary)),
+            ("You can go back to", situation.describe_reach(summary.reach)),
+            ("A full restore takes", situation.describe_restore_time()),
+            ("Last tested", situation.describe_last_drill()),
+            ("Copies", summary.describe_copies()),
+            ("Agent", situation.describe_agent()),
+            (
+                "Notifications go to",
+                if summary.notified.is_empty() { NOBODY.into() } else { summary.notified.join(", ") },
+            ),
+        ];
+        let keys = situation.describe_keys().map(|keys| ("Private keys", keys));
+        summary.lines =
+            answers.into_iter().chain(figures).chain(keys).map(|(label, text)| Line { label, text }).collect();
+        summary
+    }
+
+    fn describe_copies(&self) -> String {
+        let describe = |replica: &ReplicaCopy| match replica.behind_ms {
+            Some(0) => format!(", and {} (up to date)", replica.address),
+            Some(behind_ms) => format!(", and {} ({} behind)", replica.address, duration(behind_ms)),
+            None => format!(", and {} (NOT known to have a backup)", replica.address),
+        };
+        self.archive.clone() + &self.replicas.iter().map(describe).collect::<String>()
+    }
+}
+
+const NOBODY: &str = "no receiver (set `agent.notify`)";
+
+impl Situation<'_> {
+    fn write_headline(&self) -> String {
+        let subject = if self.has_milvus() { "Milvus" } else { "The store" };
+        let answers = self.assessment.answers;
+        let first = |question: Question| {
+            let effect = (question, answers.get(question));
+            let finding = self.assessment.findings.iter().find(|finding| finding.effects().contains(&effect));
+            finding.map(|finding| safe_text(&describe(finding))).unwrap_or_default()
+        };
+        let safe = "The backup can be restored, but";
+        match (answers.restore, answers.milvus, answers.history) {
+            (Answer::No, ..) => format!("{subject} is NOT protected: {}.", first(Question::Restore)),
+            (Answer::Unknown, ..) => format!("{subject} MAY NOT be protected: {}.", first(Question::Restore)),
+            (_, Answer::No | Answer::Unknown, _) => format!("{safe} {}.", first(Question::Milvus)),
+            (_, _, Answer::No | Answer::Unknown) => format!("{safe} {}.", first(Question::History)),
+            _ if self.has_rows() => "Milvus is protected.".into(),
+            _ => "The store's keys are protected. No Milvus is protected: the backup has no rows.".into(),
+        }
+    }
+
+    fn has_milvus(&self) -> bool {
+        self.config.milvus.is_some() || self.catalog.is_none_or(|catalog| catalog.current().source.objects)
+    }
+
+    fn has_rows(&self) -> bool {
+        let restorable = self.protection.and_then(|known| known.restorable.as_ref());
+        restorable.is_some_and(|point| point.state == Completeness::Complete)
+            && self.catalog.is_some_and(Catalog::has_milvus)
+    }
+
+    fn list_warnings(&self) -> Vec<ShownWarning> {
+        let place = self.catalog.and_then(|catalog| ShownWarning::of_shared_place(self.shared_place, catalog));
+        let of_agent =
+            |sentence: &String| ShownWarning { sentence: sentence.clone(), next: "read the agent's log".into() };
+        self.agent_warnings.iter().map(of_agent).chain(place).collect()
+    }
+
+    fn describe_loss(&self, summary: &Summary) -> String {
+        let is_unseen = |finding: &Finding| match finding {
+            Finding::FilesDamaged(files) => files.depth == EvidenceDepth::Lookup,
+            Finding::ArchiveUnreadable(_) | Finding::MilvusMoved(_) => true,
+            _ => false,
+        };
+        if self.assessment.findings.iter().any(is_unseen) {
+            return "not known".into();
+        }
+        if let Some(DefaultRestore::BeforeLoss { loss, .. }) = self.protection.map(|known| &known.default_restore)
+            && self.config.keeps_before_loss()
+        {
+            let time = loss.at_ms.map_or_else(|| format!("revision {}", loss.revision), UnixMillis::to_readable);
+            return format!("the changes after {time}: it goes back to before the loss");
+        }
+
+        match (summary.metadata_rpo_ms, summary.rows_rpo_ms) {
+            (None, _) if summary.reach.is_some() => "everything since the store was last replaced or restored".into(),
+            (None, _) => "everything".into(),
+            (Some(metadata_ms), _) if !self.has_rows() => format!("at most {} of changes", duration(metadata_ms)),
+            (Some(_), Some(rows_ms)) => format!("at most {} of writes", duration(rows_ms)),
+            (Some(_), None) => "the writes that Milvus has not flushed; their age is not known".into(),
+        }
+    }
+
+    fn describe_reach(&self, reach: Option<Reach>) -> String {
+        let Some(Reach { continuous_since_ms, oldest_ms }) = reach else {
+            return if self.agent == AgentState::Unknown { "not known" } else { "no point in time" }.into();
+        };
+        let oldest = oldest_ms.to_readable();
+        match continuous_since_ms {
+            Some(since_ms) if since_ms.since(oldest_ms) < eyrie_archive::limits::ROWS_CURRENT_MS => {
+                format!("any time since {}", since_ms.to_readable())
+            }
+            Some(since_ms) => format!("any time since {}, and some times since {oldest}", since_ms.to_readable()),
+            None => format!("some times since {oldest}"),
+        }
+    }
+
+    fn find_last_drill(&self) -> Option<&Past<Drilled>> {
+        self.catalog?.drills().iter().rfind(|drill| drill.what.is_of_newest())
+    }
+
+    /// The last drill that has estimated the time of a restore, and whether the archive has grown much since.
+    fn find_measured_drill(&self) -> Option<(&Past<Drilled>, bool)> {
+        let catalog = self.catalog?;
+        let is_measured = |drill: &&Past<Drilled>| drill.what.is_of_newest() && drill.what.restore_time_ms().is_some();
+        let drill = catalog.drills().iter().rfind(is_measured)?;
+        let earlier_bytes = drill.what.scope.as_ref()?.archive_bytes;
+        let limit_bytes = earlier_bytes.saturating_mul(GROWTH_FACTOR_MAX).saturating_add(GROWTH_MIN_BYTES);
+        Some((drill, catalog.totals().bytes > limit_bytes))
+    }
+
+    fn describe_restore_time(&self) -> String {
+        let drill_command = quote(command!("drill"));
+        match self.find_measured_drill() {
+            None => format!("not known; {drill_command} estimates it"),
+            Some((drill, false)) => {
+                format!("about {}, without Milvus's start (an estimate by the last drill)", duration(drill.what.rto_ms))
+            }
+            Some((_, true)) => {
+                let size = byte_size(self.catalog.map_or(0, |catalog| catalog.totals().bytes));
+                format!(
+                    "not known: the objects have grown to {size} since the last drill; {drill_command} estimates it"
+                )
+            }
+        }
+    }
+
+    fn describe_last_drill(&self) -> String {
+        match self.find_last_drill() {
+            Some(drill) => {
+                let result = if drill.what.ok { "succeeded" } else { "FAILED" };
+                format!("{} ({} ago), {result}", drill.at_ms.to_readable(), duration(self.now.since(drill.at_ms)))
+            }
+            None if self.agent == AgentState::Unknown => "not known".into(),
+            None => "never".into(),
+        }
+    }
+
+    fn describe_agent(&self) -> String {
+        let seen = self.catalog.and_then(|catalog| catalog.current().seen);
+        match (self.agent, seen) {
+            (AgentState::Running, _) => "running".into(),
+            (AgentState::Stopped, Some(seen)) => {
+                format!("NOT running; the last backup ended {}", seen.at_ms.to_readable())
+            }
+            (AgentState::Stopped, None) => "NOT running".into(),
+            (AgentState::Unknown, _) => "not known".into(),
+        }
+    }
+
+    /// The keys, if a restore needs more than one.
+    fn describe_keys(&self) -> Option<String> {
+        let keys = &self.protection?.restorable.as_ref()?.keys;
+        (keys.recipients.len() + usize::from(keys.has_unknown_recipients) > 1).then(|| format!("a restore {keys}"))
+    }
+}
+
+impl fmt::Display for Summary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}", self.headline)?;
+        let width = self.lines.iter().map(|line| line.label.len()).max().unwrap_or_default();
+        for (position, Line { label, text }) in self.lines.iter().enumerate() {
+            let gap = if position == 0 || position == QUESTIONS.len() { "\n" } else { "" };
+            writeln!(f, "{gap}  {label:width$}   {text}")?;
+        }
+
+        for findings in self.findings.chunk_by(|one, other| one.question == other.question) {
+            writeln!(f)?;
+            for finding in findings.iter().take(FINDINGS_SHOWN_MAX) {
+                writeln!(f, "Problem: {}.", finding.sentence)?;
+            }
+            if let more @ 1.. = findings.len().saturating_sub(FINDINGS_SHOWN_MAX) {
+                writeln!(f, "  and {more} more (--output json lists all)")?;
+            }
+            writeln!(f, "  Next: {}.", findings[0].next)?;
+        }
+        self.warnings.iter().try_for_each(|warning| write!(f, "\n{warning}"))
+    }
+}
+
+impl fmt::Display for ShownWarning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "Warning: {}.\n  Next: {}.", self.sentence, self.next)
+    }
+}

@@ -1,0 +1,105 @@
+//! The three questions, their answers, and which command depends on which.
+
+use serde::Serialize;
+
+use super::Finding;
+
+/// A question about a backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Question {
+    /// Can the newest point in time be restored?
+    Restore,
+    /// Is Milvus well? Damage of the archive never answers this.
+    Milvus,
+    /// Are the earlier points in time and the replicas intact?
+    History,
+}
+
+/// An answer, from the best to the worst.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, strum::IntoStaticStr)]
+#[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
+pub enum Answer {
+    /// The evidence has no finding.
+    #[default]
+    Yes,
+    /// Evidence that is needed could not be gathered.
+    Unknown,
+    /// A finding is open.
+    No,
+}
+
+/// The answer to each [`Question`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+pub struct Answers {
+    /// See [`Question::Restore`].
+    pub restore: Answer,
+    /// See [`Question::History`].
+    pub history: Answer,
+    /// See [`Question::Milvus`].
+    pub milvus: Answer,
+}
+
+/// Something that says whether all is well.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Judge {
+    /// `eyrie status`, and the console's first page.
+    Status,
+    /// `check`.
+    Check,
+    /// `verify`.
+    Verify,
+    /// `take`, `list`, `drill`, `doctor` and `/healthz`.
+    Backup,
+    /// `recover`, before it says that nothing is lost.
+    Recover,
+}
+
+impl Judge {
+    /// The questions that must be answered with yes.
+    pub fn questions(self) -> &'static [Question] {
+        match self {
+            Self::Status => &[Question::Restore, Question::Milvus, Question::History],
+            Self::Check => &[Question::Restore, Question::Milvus],
+            Self::Verify => &[Question::Restore, Question::History],
+            Self::Backup => &[Question::Restore],
+            Self::Recover => &[Question::Milvus],
+        }
+    }
+}
+
+impl Answer {
+    /// The exit code of a command with this answer.
+    pub fn exit_code(self) -> i32 {
+        match self {
+            Self::Yes => 0,
+            Self::No => 1,
+            Self::Unknown => 2,
+        }
+    }
+
+    /// Its name in text, JSON and metrics.
+    pub fn name(self) -> &'static str {
+        self.into()
+    }
+}
+
+impl Answers {
+    /// The answer to a question.
+    pub fn get(self, question: Question) -> Answer {
+        match question {
+            Question::Restore => self.restore,
+            Question::History => self.history,
+            Question::Milvus => self.milvus,
+        }
+    }
+
+    pub(super) fn of(findings: &[Finding]) -> Self {
+        let worst = |asked: Question| {
+            let effects = findings.iter().flat_map(Finding::effects);
+            effects.filter(|(question, _)| *question == asked).map(|(_, answer)| *answer).max().unwrap_or_default()
+        };
+        Self { restore: worst(Question::Restore), history: worst(Question::History), milvus: worst(Question::Milvus) }
+    }
+}

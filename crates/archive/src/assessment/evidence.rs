@@ -1,0 +1,76 @@
+//! What an assessment is made from.
+
+use super::{DamagedFiles, EvidenceDepth, Finding};
+use crate::catalog::{Catalog, Damage, Reading};
+use crate::names;
+use crate::rows::RowGap;
+use crate::verdict::{Protection, Verdict};
+
+/// What one command has read.
+#[derive(Debug, Clone, Default)]
+pub struct Evidence {
+    /// What the catalog says about the present; `None` if there is no catalog, or it cannot be read.
+    pub protection: Option<Protection>,
+    /// The other findings of the catalog, and those that the command has added.
+    pub findings: Vec<Finding>,
+    /// The age of the oldest change that cannot be restored yet, if the command is the running backup. Its clock cannot
+    /// be set, unlike the one in the catalog.
+    pub lag_ms: Option<u64>,
+}
+
+impl Evidence {
+    /// What a stored catalog says.
+    pub fn of(reading: &Reading) -> Self {
+        Self::of_catalog(&reading.catalog, &reading.damage)
+    }
+
+    /// The same for a catalog whose records have this damage.
+    pub fn of_catalog(catalog: &Catalog, damage: &[Damage]) -> Self {
+        let protection = catalog.protection();
+        let mut findings: Vec<Finding> = damage.iter().cloned().map(Finding::CatalogDamaged).collect();
+        findings.extend(find_recorded_damage(catalog, &protection).map(Finding::FilesDamaged));
+        findings.extend(protection.restorable.iter().filter_map(|point| find_unknown_key(catalog, point)));
+        findings.extend(catalog.open_drills().cloned().map(Finding::DrillFailed));
+        findings.extend(find_queue_gap(catalog));
+        Self { protection: Some(protection), findings, lag_ms: None }
+    }
+}
+
+fn find_recorded_damage(catalog: &Catalog, protection: &Protection) -> Option<DamagedFiles> {
+    let (path, what) = catalog.damaged().next()?;
+    let is_data = |path: &str| {
+        [names::FULL, names::TAIL, names::ROWS, names::OBJECTS, names::PACKS].iter().any(|data| path.starts_with(data))
+    };
+    let row_gap = protection.row_log.as_ref().and_then(|log| log.gap.as_ref());
+    let affects_newest = !catalog.damaged().all(|(path, _)| is_data(path.as_str()))
+        || protection.newest.as_ref().is_some_and(|newest| newest.describe_damage().is_some())
+        || matches!(row_gap, Some(RowGap::Damaged { .. }));
+
+    Some(DamagedFiles {
+        affects_newest,
+        count: catalog.damaged().count() as u64,
+        example: format!("{path}: {what}"),
+        depth: EvidenceDepth::Verification,
+        is_frozen: false,
+    })
+}
+
+/// Only a drill shows that the user has a key which the catalog cannot name.
+fn find_unknown_key(catalog: &Catalog, point: &Verdict) -> Option<Finding> {
+    let unknown_since = catalog.find_unknown_key().filter(|_| point.keys.has_unknown_recipients)?;
+    let mut drills = catalog.drills().iter().filter(|drill| drill.seq > unknown_since);
+    (!drills.any(|drill| drill.what.ok && drill.what.is_of_newest())).then_some(Finding::KeyUnknown)
+}
+
+/// The newest row log that has ended because the queue did not continue it.
+fn find_queue_gap(catalog: &Catalog) -> Option<Finding> {
+    let logs = &catalog.current().rows.logs;
+    logs.iter().enumerate().rev().find_map(|(position, log)| {
+        let continued_ms = logs.get(position + 1).map(|next| next.start.began_ms);
+        // an upgrade of Milvus has lost nothing once the next log has begun
+        let is_upgraded = log.is_upgraded && continued_ms.is_some();
+        let is_explained = is_upgraded || log.has_ended_by_damage() || catalog.is_gap_acknowledged(log);
+        let cause = log.lost.clone().filter(|_| !is_explained)?;
+        Some(Finding::QueueGap { after_ms: log.mark.until_ms.min(log.mark.complete_ms), continued_ms, cause })
+    })
+}

@@ -1,0 +1,59 @@
+//! `status`: are we safe?
+
+use eyrie_agent::assessment::{Examination, SharedPlace, Situation, Summary};
+use eyrie_archive::UnixMillis;
+use eyrie_archive::assessment::{Finding, Judge, StoreFault, assess};
+use serde_json::json;
+
+use super::check::AgeFlags;
+use super::settings::Settings;
+use super::{Exit, OrExit, Output, protection};
+
+#[derive(clap::Args)]
+#[command(after_help = "Exit code: 0 all three answers are yes, 1 an answer is no, 2 an answer is not known.")]
+pub(super) struct Status {
+    #[command(flatten)]
+    settings: Settings,
+    #[command(flatten)]
+    ages: AgeFlags,
+    #[command(flatten)]
+    output: Output,
+}
+
+impl Status {
+    pub(super) async fn run(self) -> Exit {
+        let (config, archive) = self.settings.archive().or_refuse(self.output)?;
+        let examined = Examination::of_archive(&archive).await;
+        let mut examination = examined.unwrap_or_else(|error| Examination::of_failure(&error));
+        let now = UnixMillis::now();
+
+        examination.add_store(&config, &archive).await;
+        examination.add_replicas(&config).await;
+        if config.source.endpoints.is_empty() {
+            examination.evidence.findings.push(Finding::Store(StoreFault::NotConfigured));
+        } else {
+            examination.add_agent(&config).await;
+        }
+        let assessment = assess(&examination.evidence, &self.ages.limits(&config), now);
+
+        let catalog = examination.catalog();
+        let verdict = match catalog {
+            Some(catalog) => Some(protection::read(&archive, catalog).await),
+            None => None,
+        };
+        let summary = Summary::of(&Situation {
+            now,
+            config: &config,
+            catalog,
+            protection: verdict.as_ref(),
+            assessment: &assessment,
+            replicas: examination.replicas.clone(),
+            agent: examination.agent_state(),
+            agent_warnings: examination.agent_warnings.clone(),
+            shared_place: SharedPlace::of_all_copies(&config),
+            advisor: self.settings.advisor(catalog),
+        });
+        self.output.print(&json!(summary), &summary.to_string());
+        Ok(assessment.answer_for(Judge::Status).exit_code())
+    }
+}

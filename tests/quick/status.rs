@@ -1,0 +1,121 @@
+//! `eyrie status`, and the other commands that say whether all is well, give the same answers.
+
+use anyhow::{Context, Result, ensure};
+use eyrie_tests::files::files;
+use serde_json::{Value, json};
+
+use crate::installation::Installation;
+
+/// A recording is old.
+const ANY_AGE: &str = "--max-age 3650d";
+
+#[test]
+fn an_intact_backup_gets_three_times_yes_on_one_screen() -> Result<()> {
+    let milvus = protect()?;
+    assert_eq!(ask(&milvus)?, (0, "yes yes yes".into()));
+    assert_eq!(read_status(&milvus)?.1["restore_time_ms"], Value::Null);
+
+    milvus.backup("drill")?;
+    let status = read_status(&milvus)?.1;
+    ensure!(status["restore_time_ms"].is_number() && status["tested_at_ms"].is_number(), "{status}");
+    let text = milvus.backup(&format!("status {ANY_AGE}"))?;
+    ensure!(text.starts_with("Milvus is protected.\n") && text.lines().count() <= 24, "{text}");
+    Ok(())
+}
+
+#[test]
+fn without_a_backup_the_answer_is_no() -> Result<()> {
+    let milvus = Installation::unpack("2.5.8-rocksmq")?;
+    let (code, status) = read_status(&milvus)?;
+    assert_eq!((code, &status["findings"][0]["code"]), (1, &json!("never_backed_up")), "{status}");
+    Ok(())
+}
+
+#[test]
+fn a_store_that_cannot_be_read_is_unknown_and_never_ok() -> Result<()> {
+    let mut milvus = protect()?;
+    milvus.store.kill9()?;
+
+    assert_eq!(ask(&milvus)?, (2, "yes yes unknown".into()));
+    assert_eq!(milvus.try_backup(&format!("check {ANY_AGE}"))?.0, 2);
+    milvus.backup(&format!("check --archive-only {ANY_AGE}")).map(drop)
+}
+
+#[test]
+fn damage_of_the_archive_fails_every_judge_until_it_is_repaired_and_says_nothing_about_milvus() -> Result<()> {
+    let milvus = protect()?;
+    let judges = [&format!("check {ANY_AGE}"), "list", "verify", "drill"];
+    for name in files(&milvus.path("archive/packs"))?.keys() {
+        std::fs::remove_file(milvus.path("archive/packs").join(name))?;
+    }
+    assert_eq!(ask(&milvus)?, (1, "no no yes".into()));
+
+    milvus.try_backup("verify --record")?;
+    for line in judges {
+        let (code, output) = milvus.try_backup(line)?;
+        ensure!(code != 0, "`{line}` passes:\n{output}");
+    }
+
+    // A failed drill is a finding of its own, which only a drill closes.
+    milvus.try_backup("verify --repair")?;
+    milvus.backup("drill")?;
+    assert_eq!(ask(&milvus)?, (0, "yes yes yes".into()));
+    judges.iter().try_for_each(|line| milvus.backup(line).map(drop))
+}
+
+#[test]
+fn a_failed_drill_is_closed_only_by_one_that_repeats_its_point_and_its_check() -> Result<()> {
+    let milvus = protect()?;
+    let earlier = milvus.store.caller()?.status()?.header.context("a header")?.revision;
+    milvus.store.caller()?.put("later", b"")?;
+    milvus.backup("take")?;
+
+    assert_eq!(milvus.try_backup("drill --command false")?.0, 1);
+    for weaker in ["drill".to_owned(), format!("drill --at {earlier} --command true")] {
+        milvus.try_backup(&weaker)?;
+        assert_eq!(ask(&milvus)?, (1, "no yes yes".into()), "after `{weaker}`");
+    }
+    milvus.backup("drill --command true")?;
+    assert_eq!(ask(&milvus)?.0, 0);
+
+    // An earlier point in time is a part of the history.
+    assert_eq!(milvus.try_backup(&format!("drill --at {earlier} --command false"))?.0, 1);
+    assert_eq!(ask(&milvus)?, (1, "yes no yes".into()));
+    milvus.backup("acknowledge")?;
+    assert_eq!(ask(&milvus)?.0, 0);
+    Ok(())
+}
+
+#[test]
+fn an_archive_beside_milvus_is_a_warning_until_it_is_acknowledged() -> Result<()> {
+    let milvus = protect()?;
+    let count_warnings = || read_status(&milvus).map(|(_, status)| status["warnings"].as_array().map(Vec::len));
+    milvus.try_backup("acknowledge")?;
+    assert_eq!(count_warnings()?, Some(1));
+
+    milvus.backup("acknowledge --shared-place")?;
+    milvus.backup("take")?;
+    assert_eq!(count_warnings()?, Some(0));
+    Ok(())
+}
+
+fn protect() -> Result<Installation> {
+    let milvus = Installation::unpack("2.5.8-rocksmq")?;
+    milvus.replay_with_backups()?;
+    Ok(milvus)
+}
+
+/// The exit code of `status`, and its answers on the newest point in time, the history, and Milvus.
+fn ask(milvus: &Installation) -> Result<(i32, String)> {
+    let (code, status) = read_status(milvus)?;
+    let answers = ["restore", "history", "milvus"].map(|question| status["answers"][question].as_str().unwrap_or("?"));
+    Ok((code, answers.join(" ")))
+}
+
+fn read_status(milvus: &Installation) -> Result<(i32, Value)> {
+    let (code, output) = milvus.try_backup(&format!("status {ANY_AGE} --output json"))?;
+    let status: Value = serde_json::from_str(output.lines().next().unwrap_or_default()).context(output)?;
+    // shown if the test fails
+    println!("{}", status["findings"]);
+    Ok((code, status))
+}
