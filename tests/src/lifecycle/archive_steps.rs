@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 
 use super::listing::{Claim, Point};
-use super::probe::Probe;
+use super::probe::{Probe, flags_of};
 use super::steps::choose;
 use super::violation::require;
 use super::world::World;
@@ -199,8 +199,12 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn drill(&mut self) -> Result<()> {
+    /// Tests the newest point, and sometimes an earlier one.
+    pub(super) fn drill(&mut self, choice: usize) -> Result<()> {
         self.refresh_listing()?;
+        if choice % 4 == 2 && self.features.has_status {
+            return self.drill_earlier_point(choice / 4);
+        }
         let expected = self.oracle.listing.newest_complete();
         let outcome = self.shell.run(&format!("backup drill --config eyrie.yaml -w json{}", self.identities()))?;
         self.has_failed_drill |= outcome.code != 0;
@@ -215,6 +219,20 @@ impl World {
             let is_listed = listing.points_with(Claim::Complete).iter().any(|point| Some(point.revision) == revision);
             require!(is_listed, "a drill passes on a point that is not complete", "{report}");
         }
+        Ok(())
+    }
+
+    /// Its failure is no finding about the newest point.
+    fn drill_earlier_point(&mut self, choice: usize) -> Result<()> {
+        let mut points = self.oracle.listing.points_with(Claim::Complete);
+        points.pop();
+        let Some(point) = choose(points, choice) else { return Ok(()) };
+        let Probe::Restored(restored) = self.probe_complete(point)? else { return Ok(()) };
+
+        let line = format!("backup drill --config eyrie.yaml{}{}", flags_of(point), self.identities());
+        let outcome = self.shell.run(&line)?;
+        let must_pass = restored.state.root.is_some() && self.damage.is_empty();
+        require!(outcome.code == 0 || !must_pass, "a drill of an earlier point fails", "{}", outcome.summary);
         Ok(())
     }
 

@@ -232,12 +232,12 @@ fn written(text: &str) -> Result<(String, Vec<Step>)> {
 fn detect_features() -> Result<Features> {
     let dir = new_folder()?;
     let shell = Shell::new(dir.path(), Duration::from_secs(TIMEOUT_SECS))?;
-    let has_check = shell.run("backup check --help")?.code == 0;
+    let has_status = shell.run("backup status --help")?.code == 0;
     let has_allow_unencrypted = shell.run("backup take --help")?.stdout.contains("--allow-unencrypted");
     let has_bucket_job = shell.run("backup heal --help")?.code == 0;
     let has_holds_and_replicas = shell.run("backup hold --help")?.code == 0;
     let has_format_2 = shell.run("backup migrate --help")?.code == 0;
-    Ok(Features { has_check, has_allow_unencrypted, has_bucket_job, has_holds_and_replicas, has_format_2 })
+    Ok(Features { has_status, has_allow_unencrypted, has_bucket_job, has_holds_and_replicas, has_format_2 })
 }
 
 /// A folder in memory if possible: syncs to a disk would only make histories wait.

@@ -187,6 +187,7 @@ impl World {
     /// Writes the keys of a new state.
     fn commit(&mut self, mut state: State) -> Result<()> {
         state.write_id = self.model.next_id();
+        state.lineage.push(state.write_id);
         state.needs_login = self.source.needs_login;
         state.revision = self.source.write(&self.model.current().keys(), &state.keys())?;
         self.shell.record(format!("# the source is at revision {}", state.revision));

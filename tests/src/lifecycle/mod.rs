@@ -8,7 +8,7 @@
 //! steps         the kinds of steps, their names, and the generator
 //! world         one installation, and what the test knows about it
 //!   milvus_steps, source_steps, backup_steps, archive_steps, keys   execute the steps
-//!   oracle, probe, pages, reachable, foreign_files              check the invariants
+//!   oracle, verdict, probe, pages, reachable, foreign_files     check the invariants
 //!   holds, replica, migration                                   hold points, copy and migrate the archive between steps
 //! model         the true keys and objects of every revision
 //! source        the store and Milvus's bucket
@@ -36,6 +36,7 @@ mod snapshot_file;
 mod source;
 mod source_steps;
 mod steps;
+mod verdict;
 mod violation;
 mod world;
 

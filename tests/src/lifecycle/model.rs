@@ -52,6 +52,8 @@ pub(super) struct State {
     pub(super) segments: BTreeMap<u64, Segment>,
     /// The value of a key that every write changes, so that no two states have the same keys; 0 without that key.
     pub(super) write_id: u64,
+    /// The values that this key has had in the history that leads to this state, the present one included.
+    pub(super) lineage: Vec<u64>,
     /// Whether the revision was written with authentication enabled.
     pub(super) needs_login: bool,
 }
@@ -87,6 +89,11 @@ impl State {
     /// The objects without which a restore is incomplete: those of segments that are not dropped.
     pub(super) fn required_objects(&self) -> impl Iterator<Item = &Object> {
         self.segments.values().filter(|segment| segment.state != DROPPED).flat_map(|segment| &segment.objects)
+    }
+
+    /// Whether it is the other state, or a later one of the same history.
+    pub(super) fn follows(&self, other: &State) -> bool {
+        self.lineage.starts_with(&other.lineage)
     }
 
     /// The IDs of the segments in this state.
@@ -151,9 +158,15 @@ impl Model {
         self.states.push(state);
     }
 
-    /// The state that had these keys at this revision.
-    pub(super) fn find(&self, revision: i64, keys: &Keys) -> Option<&State> {
-        self.states.iter().find(|state| state.revision == revision && state.keys() == *keys)
+    pub(super) fn count_states(&self) -> usize {
+        self.states.len()
+    }
+
+    /// The state that had these keys at this revision. Unless they are verbatim, they may lack dropped segments.
+    pub(super) fn find(&self, revision: i64, keys: &Keys, is_verbatim: bool) -> Option<&State> {
+        let expect =
+            |state: &State| if is_verbatim { state.keys() } else { state.without_omitted_segments(keys).keys() };
+        self.states.iter().find(|state| state.revision == revision && expect(state) == *keys)
     }
 
     /// Whether the segment was flushed at any time, also before a restore.
@@ -227,10 +240,21 @@ impl Model {
 
     /// Whether the program may see a large loss in the present state: most collections of an earlier one are gone.
     pub(super) fn may_have_large_loss(&self) -> bool {
-        let now = &self.current().collections;
-        self.states.iter().any(|earlier| {
+        Self::is_after_large_loss(self.current(), &self.states)
+    }
+
+    /// Whether that was so at any time. The archive shows a loss until a later state is backed up.
+    pub(super) fn has_had_large_loss(&self) -> bool {
+        self.states.iter().enumerate().any(|(count, state)| Self::is_after_large_loss(state, &self.states[..count]))
+    }
+
+    fn is_after_large_loss(state: &State, earlier: &[State]) -> bool {
+        let now = &state.collections;
+        earlier.iter().any(|earlier| {
             let had = &earlier.collections;
-            had.len() > 2 * now.len() || (!had.is_empty() && had.is_disjoint(now))
-        }) || (self.current().root.is_none() && self.states.iter().any(|earlier| earlier.root.is_some()))
+            had.len() > 2 * now.len()
+                || (!had.is_empty() && had.is_disjoint(now))
+                || (state.root.is_none() && earlier.root.is_some())
+        })
     }
 }

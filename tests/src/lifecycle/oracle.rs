@@ -47,8 +47,8 @@ pub(super) struct Oracle {
     write_ids: BTreeMap<Point, u64>,
     /// The newest complete point at its last restore, the hash of the archive's files then, and the result.
     last_probe: Option<(Point, u64, Probe)>,
-    /// What `list` said of the newest point when `check` last ran.
-    checked_claim: Option<Claim>,
+    /// The hash of the archive's files, and the number of the source's states, when `status` last ran.
+    pub(super) judged: Option<(u64, usize)>,
     /// Varies the points that are sampled.
     choice: usize,
 }
@@ -105,7 +105,7 @@ impl World {
         if is_reassessed || (!is_unchanged && step.choice.is_multiple_of(2)) {
             self.check_older_complete_point()?;
         }
-        self.check_exit_code_of_check()?;
+        self.check_verdict()?;
         self.check_pages()?;
 
         self.oracle.checked_listing = self.oracle.listing.clone();
@@ -313,32 +313,6 @@ impl World {
             points.retain(is_new);
         }
         choose(points, self.oracle.choice / 3).map_or(Ok(()), |point| self.probe_complete(point).map(drop))
-    }
-
-    /// `check` agrees with `list`. It runs when the claim about the newest point changes.
-    fn check_exit_code_of_check(&mut self) -> Result<()> {
-        let before = self.oracle.listing.newest();
-        let claim = before.map(|(_, claim)| claim);
-        if !self.features.has_check || (claim == self.oracle.checked_claim && !self.oracle.has_found_damage) {
-            return Ok(());
-        }
-        let outcome = self.shell.run_unrecorded("backup check --config eyrie.yaml --max-age 3650d")?;
-        self.refresh_listing()?;
-        let listing = &self.oracle.listing;
-        if listing.newest() != before {
-            return Ok(());
-        }
-
-        let report = format!("{}{listing}", outcome.summary);
-        let is_present = before.is_some_and(|(point, _)| self.oracle.is_known_as(point, self.model.current()));
-        let is_clean = self.damage.is_empty() && !self.damage.has_lost_record && !self.has_failed_drill;
-        if claim == Some(Claim::Complete) && is_present && is_clean && !self.model.may_have_large_loss() {
-            require!(outcome.code == 0, "check fails on a complete point", "{report}");
-        } else if !matches!(claim, Some(Claim::Complete | Claim::Pending)) {
-            require!(outcome.code != 0, "check passes on an incomplete point", "{report}");
-        }
-        self.oracle.checked_claim = claim;
-        Ok(())
     }
 
     /// Whether the newest complete point restores. The result is reused while no file has changed.

@@ -59,6 +59,16 @@ impl World {
         self.restore_completely(&self.identities())
     }
 
+    /// Restores for Milvus as a user would: without a point, and with only the keys that `list` names.
+    pub(super) fn probe_default(&mut self) -> Result<Probe> {
+        let identities = if self.damage.is_without_trace() { self.listed_identities() } else { self.identities() };
+        let probe = self.restore_with(&identities, false)?;
+        if let Probe::Restored(Restored { wrong_objects, summary, .. }) = &probe {
+            require!(wrong_objects.is_empty(), "a restore gives wrong objects", "{wrong_objects:#?}\n{summary}");
+        }
+        Ok(probe)
+    }
+
     /// Restores what the archive has of a point.
     pub(super) fn probe_partially(&mut self, point: Point) -> Result<Probe> {
         self.restore_to_scratch(&format!("{} --partial{}", flags_of(point), self.identities()))
@@ -85,12 +95,16 @@ impl World {
         Ok(probe)
     }
 
-    /// Restores with these flags, each after a space.
+    /// Restores the keys as they were, with these flags, each after a space.
     pub(super) fn restore_to_scratch(&mut self, flags: &str) -> Result<Probe> {
+        self.restore_with(&format!(" --verbatim{flags}"), true)
+    }
+
+    fn restore_with(&mut self, flags: &str, is_verbatim: bool) -> Result<Probe> {
         let scratch = self.shell.dir.join("scratch");
         let _ = std::fs::remove_dir_all(&scratch);
         std::fs::create_dir(&scratch)?;
-        let targets = format!("--verbatim --to etcd-snapshot scratch/keys.db --to-bucket {}/bucket", scratch.display());
+        let targets = format!("--to etcd-snapshot scratch/keys.db --to-bucket {}/bucket", scratch.display());
         let config = if flags.contains("--config") { "" } else { " --config eyrie.yaml" };
         let outcome = self.shell.run_unrecorded(&format!("backup restore{config} -w json {targets}{flags}"))?;
         let report = &outcome.event("done")["done"];
@@ -107,7 +121,7 @@ impl World {
         let mut content = snapshot_file::read(&std::fs::read(scratch.join("keys.db"))?)?;
         // the model does not know the receipt that an earlier restore has left in the source
         content.keys.remove("__eyrie/restore-receipt");
-        let Some(state) = self.model.find(point.revision, &content.keys).cloned() else {
+        let Some(state) = self.model.find(point.revision, &content.keys, is_verbatim).cloned() else {
             violate!(
                 "a restore gives wrong keys",
                 "the source never had these at {point}: {:?}\n{summary}",

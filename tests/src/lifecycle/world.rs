@@ -39,7 +39,7 @@ pub(super) struct AgentPorts {
 /// What the first release does not have. The test also runs on that release, to show that it finds its faults.
 #[derive(Clone, Copy)]
 pub(super) struct Features {
-    pub(super) has_check: bool,
+    pub(super) has_status: bool,
     pub(super) has_allow_unencrypted: bool,
     pub(super) has_bucket_job: bool,
     pub(super) has_holds_and_replicas: bool,
@@ -186,7 +186,7 @@ impl World {
             Action::Repair => self.repair(),
             Action::Expire => self.expire(choice),
             Action::RestoreLatest => self.restore_latest(),
-            Action::Drill => self.drill(),
+            Action::Drill => self.drill(choice),
         }
     }
 
