@@ -38,7 +38,11 @@ fn a_store_that_cannot_be_read_is_unknown_and_never_ok() -> Result<()> {
 
     assert_eq!(ask(&milvus)?, (2, "yes yes unknown".into()));
     assert_eq!(milvus.try_backup(&format!("check {ANY_AGE}"))?.0, 2);
-    milvus.backup(&format!("check --archive-only {ANY_AGE}")).map(drop)
+    for line in [&format!("check --archive-only {ANY_AGE}"), "list"] {
+        let output: Value = serde_json::from_str(&milvus.backup(&format!("{line} --output json"))?)?;
+        assert_eq!(output["answers"], json!({"restore": "yes", "history": "unknown", "milvus": "unknown"}), "{line}");
+    }
+    Ok(())
 }
 
 #[test]
@@ -49,8 +53,6 @@ fn damage_of_the_archive_fails_every_judge_until_it_is_repaired_and_says_nothing
         std::fs::remove_file(milvus.path("archive/packs").join(name))?;
     }
     assert_eq!(ask(&milvus)?, (1, "no no yes".into()));
-
-    milvus.try_backup("verify --record")?;
     for line in judges {
         let (code, output) = milvus.try_backup(line)?;
         ensure!(code != 0, "`{line}` passes:\n{output}");
@@ -83,6 +85,29 @@ fn a_failed_drill_is_closed_only_by_one_that_repeats_its_point_and_its_check() -
     assert_eq!(ask(&milvus)?, (1, "yes no yes".into()));
     milvus.backup("acknowledge")?;
     assert_eq!(ask(&milvus)?.0, 0);
+    Ok(())
+}
+
+#[test]
+fn only_a_copy_of_this_archive_counts_as_its_replica() -> Result<()> {
+    let mut milvus = protect()?;
+    milvus.backup("take --archive ./other")?;
+    milvus.config["replicas"] = json!([{"name": "second", "archive": milvus.path("other")}]);
+    assert_eq!(ask(&milvus)?, (1, "yes no yes".into()));
+
+    milvus.config["replicas"][0]["archive"] = json!(milvus.path("replica"));
+    assert_eq!(ask(&milvus)?, (1, "yes no yes".into()));
+    milvus.backup("copy")?;
+    assert_eq!(ask(&milvus)?.0, 0);
+    Ok(())
+}
+
+#[test]
+fn a_rebuilt_catalog_says_nothing_against_milvus() -> Result<()> {
+    let milvus = protect()?;
+    std::fs::remove_dir_all(milvus.path("archive/catalog"))?;
+    milvus.try_backup("rebuild")?;
+    assert_eq!(read_status(&milvus)?.1["answers"]["milvus"], "yes");
     Ok(())
 }
 

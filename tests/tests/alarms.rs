@@ -10,7 +10,8 @@ use anyhow::{Context, Result, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use eyrie_test_support::{assert_says, phrase, says};
-use eyrie_tests::backup::value;
+use eyrie_tests::backup::{run_concurrently, value};
+use eyrie_tests::files::files;
 use eyrie_tests::place::wait_until;
 use eyrie_tests::ports;
 use eyrie_tests::small_milvus::{FLUSHED, GROWING, Message, SmallMilvus, collection, log_name};
@@ -96,6 +97,36 @@ fn emptied_archive_is_an_alarm_although_the_writer_continues() -> Result<()> {
     move_first_records("", "archive/catalog")?;
     world.protected()?;
     world.notices_are(&["archive-emptied", "alarm-ended"])
+}
+
+#[test]
+fn the_agent_continues_after_a_lost_record_unless_that_had_a_hold() -> Result<()> {
+    // the monitor reads all records again once a minute
+    run_concurrently([false, true], |has_hold| {
+        let world = World::start()?;
+        world.milvus.backup_ok("hold kept")?;
+        if !has_hold {
+            world.milvus.backup_ok("release kept")?;
+        }
+        world.milvus.flush(2)?;
+        let revision = world.milvus.store.revision()?;
+        world.until("the monitor has read the records", || world.overview()["recoverable_revision"] == revision)?;
+
+        let records = files(&world.milvus.path("archive/catalog"))?;
+        let lost = records.iter().find(|(_, record)| String::from_utf8_lossy(record).contains("\"kept\""));
+        fs::remove_file(world.milvus.path("archive/catalog").join(lost.context("the record of the hold")?.0))?;
+        let is_told =
+            || fs::read_to_string(world.milvus.path("notices")).is_ok_and(|text| text.contains("lost records"));
+
+        if has_hold {
+            ensure!(wait_until(2 * TIMEOUT, || get(world.agent_port, "/healthz").is_ok_and(|(code, _)| code == 503)));
+            ensure!(!wait_until(Duration::from_secs(12), is_told), "the hold was given up");
+            world.alarm("damaged", 503).map(drop)
+        } else {
+            ensure!(wait_until(2 * TIMEOUT, is_told), "the agent has not continued");
+            world.protected()
+        }
+    })
 }
 
 #[test]
@@ -223,14 +254,13 @@ fn unflushed_rows_are_shown_and_are_no_alarm() -> Result<()> {
 }
 
 #[test]
-fn large_loss_is_an_alarm_until_it_is_acknowledged() -> Result<()> {
+fn large_loss_is_a_warning_until_it_is_acknowledged() -> Result<()> {
     let mut world = World::start()?;
     let before = world.milvus.store.revision()?;
     // the state of a collection that Milvus is dropping
     let (key, info) = collection(1, "birds");
     world.milvus.put(&[(key, Message(info).number(13, 2).0)])?;
-    // a restore needs a flag now
-    let banner = world.alarm("source_lost_data", 503)?;
+    let banner = world.alarm("source_lost_data", 200)?;
     world.notices_are(&["source-lost-data"])?;
     let point = format!("--timeline 1 --at {before}");
     ensure!(fs::read_to_string(world.milvus.path("notices"))?.contains(&point));

@@ -413,7 +413,7 @@ fn check_fails_on_an_old_point_a_large_loss_and_an_unreadable_archive() -> Resul
     for id in [3, 2] {
         milvus.store.etcdctl_ok(&["del", &format!("by-dev/meta/{}", collection(id, "").0)])?;
     }
-    ensure!(milvus.backup("take")?.code == 1);
+    milvus.backup_ok("take")?;
     let check = milvus.backup("check")?;
     ensure!(check.code == 1 && check.text.contains(&format!("--timeline 1 --at {before_loss}\n")), "{check:?}");
 

@@ -148,6 +148,7 @@ impl Agent {
             agent: agent.clone(),
             notices: notices.clone(),
             stopped,
+            lost_records: Default::default(),
         };
         let outcome = tokio::select! {
             outcome = supervisor.run(history) => outcome,

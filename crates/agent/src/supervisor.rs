@@ -33,6 +33,7 @@ pub(crate) struct Supervisor {
     pub(crate) agent: AgentHandle,
     pub(crate) notices: Notifications,
     pub(crate) stopped: Stopped,
+    pub(crate) lost_records: lost_records::LostRecords,
 }
 
 impl Supervisor {
@@ -59,7 +60,7 @@ impl Supervisor {
             }
 
             if error.kind == ErrorKind::CatalogDamaged {
-                lost_records = lost_records::find_acceptable(&self.config).await;
+                lost_records = self.lost_records.find_acceptable(&self.config).await;
             }
             if lost_records.is_some() {
                 continue;
@@ -107,7 +108,7 @@ impl Supervisor {
         let tail = backup.run_with(Until::Stopped, &options, Some(&mut commands), &mut stop);
         tokio::select! {
             ended = tail => ended.map(drop),
-            damage = lost_records::wait_for_acceptable(&self.config, &self.agent) => {
+            damage = self.lost_records.wait_for_acceptable(&self.config, &self.agent) => {
                 Err(Error::new(ErrorKind::CatalogDamaged, damage))
             }
             never = self.run_jobs(&backup, &handle, history) => match never {},

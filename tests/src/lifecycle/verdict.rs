@@ -1,6 +1,7 @@
 //! The rule of the backup's health, in both directions, after every step:
 //!
-//! 1. If `status` says that the newest point can be restored, a restore without flags gives it, with all its objects.
+//! 1. If `status` says that the newest point can be restored, a restore without flags gives it, with all its objects,
+//!    unless `status` reports a large loss at the source.
 //!    If all its answers are yes, that point is the present state of the source, or leads to it.
 //! 2. If that restore gives the present state, `status` says yes, unless the history has a cause for each finding.
 //! 3. `check` and `list` end with the exit codes that follow from the answers of `status`.
@@ -62,7 +63,7 @@ impl World {
         match &probe {
             Probe::Restored(restored) => self.check_verdict_on(restored, &status)?,
             Probe::Failed(summary) => require!(
-                status.restore != 0 || !self.damage.is_all_seen(),
+                status.restore != 0 || self.is_after_loss(&status) || !self.damage.is_all_seen(),
                 "status says yes, but the default restore fails",
                 "{summary}{}{}",
                 status.summary,
@@ -77,8 +78,7 @@ impl World {
         let report = format!("{}{}{}", restored.summary, status.summary, self.oracle.listing);
         if status.restore == 0 && self.damage.is_all_seen() {
             let is_newest = Some(restored.point) >= self.oracle.listing.newest_complete();
-            let is_before_loss = self.model.has_had_large_loss() && status.has_lost_source;
-            require!(is_newest || is_before_loss, "status says yes, but the restore goes back", "{report}");
+            require!(is_newest || self.is_after_loss(status), "status says yes, but the restore goes back", "{report}");
         }
         if status.is_ok && self.damage.is_all_seen() {
             require!(present.follows(&restored.state), "status is OK for another history", "{report}");
@@ -93,6 +93,11 @@ impl World {
             violate!("status says no, but the default restore gives the present", "{code}\n{report}");
         }
         Ok(())
+    }
+
+    /// Whether `status` rightly says that the source has lost its data. A restore then goes back, or asks for a point.
+    fn is_after_loss(&self, status: &Status) -> bool {
+        status.has_lost_source && !status.is_ok && self.model.has_had_large_loss()
     }
 
     /// Whether the history explains a finding that stays open although a restore succeeds.
@@ -121,7 +126,7 @@ impl World {
             status.summary
         );
 
-        // `list` reads only the catalog
+        // each looks up its own sample of the files
         if self.damage.is_all_seen() {
             let list = self.shell.run_unrecorded("backup list --config eyrie.yaml")?;
             let is_same = (list.code == 0) == (status.restore == 0);

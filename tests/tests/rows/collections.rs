@@ -88,7 +88,7 @@ fn a_dropped_partition_has_its_own_writes_up_to_the_drop() -> Result<()> {
     // the same after the drop of its collection, whose last state counts
     let (key, info) = small_milvus::collection(1, "birds");
     queue.milvus.put(&[(key, Message(info).number(13, 2).0)])?;
-    queue.take()?;
+    queue.take_ok()?;
     let (_, later) = export(&queue, "later", "--collection birds --partition winter --at before-drop")?;
     ensure!(later == found, "{later}");
     Ok(())

@@ -1,6 +1,6 @@
 //! `history` and `diff` of plain keys, and across gaps and restores.
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use eyrie_test_support::assert_says;
 use eyrie_tests::files::files;
 use eyrie_tests::recorded_milvus;
@@ -73,7 +73,7 @@ fn a_follower_sees_each_change_once_and_the_gaps_and_restores_between_them() -> 
     world.store.etcdctl_ok(&["del", "--prefix", "by-dev/meta/root-coord/database/collection-info/"])?;
     world.store.etcdctl_ok(&["put", "a", "1"])?;
     world.store.etcdctl_ok(&["compact", &world.store.revision()?.to_string()])?;
-    ensure!(world.run("take").is_err(), "the source has lost its collections");
+    world.run("take")?;
     follower.line(|entry| entry["kind"] == "gap")?;
     let dropped = follower.line(|entry| entry["kind"] == "collection" && entry["action"] == "dropped")?;
     assert_eq!((&dropped["exact"], &dropped["before_revision"]), (&json!(false), &before));

@@ -28,6 +28,7 @@ impl AlarmContext<'_> {
     }
 
     fn raise(&self, finding: &Finding) -> Option<Alarm> {
+        // Long because it is a table.
         let plain = |kind, advice: &str| Alarm::new(kind, format!("{}.", describe(finding)), format!("{advice}."));
         match finding {
             Finding::ArchiveEmptied(cause) => Some(Alarm::new(

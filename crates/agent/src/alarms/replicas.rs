@@ -141,7 +141,7 @@ impl ReplicaFacts {
     pub(super) fn raise(&self, fault: &ReplicaFault, facts: &Facts) -> Alarm {
         let alarm = match fault {
             ReplicaFault::Unreadable(_) => Alarm { is_expected: true, ..self.behind(facts) },
-            ReplicaFault::Behind(_) => self.behind(facts),
+            ReplicaFault::Behind(_) | ReplicaFault::OtherArchive => self.behind(facts),
             ReplicaFault::Damaged(first) if self.find_damage().is_some() => self.damaged(first),
             ReplicaFault::Damaged(first) => self.incomplete(first),
         };

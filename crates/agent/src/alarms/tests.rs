@@ -121,6 +121,7 @@ fn with_replica(change: impl FnOnce(&mut ReplicaFacts)) -> Facts {
 }
 
 fn cause_of(kind: AlarmKind) -> Facts {
+    // Long because it is a table.
     match kind {
         AlarmKind::ArchiveEmptied => Facts { archive_failure: Some(Finding::ArchiveEmptied("x".into())), ..healthy() },
         AlarmKind::MilvusMoved => Facts { milvus_move: Some("x".into()), ..healthy() },

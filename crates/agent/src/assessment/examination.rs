@@ -76,7 +76,8 @@ impl Examination {
     #[boxed]
     pub async fn add_replicas(&mut self, config: &Config) {
         let archived_until = self.evidence.protection.as_ref().and_then(|known| known.metadata_until_ms);
-        let examine = |section| replicas::examine(config, section, archived_until);
+        let origin = self.catalog().map(|catalog| catalog.origin().clone());
+        let examine = |section| replicas::examine(config, section, origin.as_ref(), archived_until);
         for (copy, fault) in futures::future::join_all(config.replicas.iter().map(examine)).await {
             self.evidence.findings.extend(fault.map(|fault| Finding::Replica { name: copy.name.clone(), fault }));
             self.replicas.push(copy);

@@ -1,7 +1,7 @@
 //! Examines a replica by reading it.
 
-use eyrie_archive::UnixMillis;
 use eyrie_archive::assessment::{Finding, ReplicaFault};
+use eyrie_archive::{ArchiveId, Catalog, UnixMillis};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_repository::config::{Config, ReplicaSection};
 use eyrie_repository::{Archive, ErrorKind};
@@ -9,10 +9,11 @@ use eyrie_repository::{Archive, ErrorKind};
 use super::{Examination, ReplicaCopy, describe};
 use crate::limits::REPLICA_READ_LIMIT;
 
-/// `archived_until` is the time up to which the archive itself can be restored.
+/// `origin` is the archive's ID, and `archived_until` the time up to which the archive itself can be restored.
 pub(super) async fn examine(
     config: &Config,
     section: &ReplicaSection,
+    origin: Option<&ArchiveId>,
     archived_until: Option<UnixMillis>,
 ) -> (ReplicaCopy, Option<ReplicaFault>) {
     let address = eyrie_text::safe_text(&section.archive.url.to_string());
@@ -21,6 +22,9 @@ pub(super) async fn examine(
     let read =
         async { Examination::of_archive(&Archive::open(&config.of_replica(section), &Identities::default())?).await };
     let evidence = match tokio::time::timeout(REPLICA_READ_LIMIT, read).await {
+        Ok(Ok(examination)) if examination.catalog().is_some_and(|catalog| !is_replica_of(catalog, origin)) => {
+            return (copy, Some(ReplicaFault::OtherArchive));
+        }
         Ok(Ok(examination)) => examination.evidence,
         Ok(Err(error)) if error.kind == ErrorKind::NoArchive => return (copy, Some(ReplicaFault::Behind(None))),
         Ok(Err(error)) => {
@@ -42,4 +46,8 @@ pub(super) async fn examine(
         None => Some(ReplicaFault::Behind(copy.behind_ms)),
     };
     (copy, fault)
+}
+
+fn is_replica_of(catalog: &Catalog, origin: Option<&ArchiveId>) -> bool {
+    catalog.replica().is_some_and(|replica| origin.is_none_or(|origin| replica.of == *origin))
 }

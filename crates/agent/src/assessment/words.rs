@@ -254,6 +254,7 @@ fn describe_replica(name: &str, fault: &ReplicaFault) -> String {
         ReplicaFault::Behind(Some(behind_ms)) => {
             format!("the replica {name} is {} behind the archive", duration(*behind_ms))
         }
+        ReplicaFault::OtherArchive => format!("the address of the replica {name} has another archive"),
         ReplicaFault::Damaged(what) => format!("the replica {name} is damaged: {what}"),
     }
 }
@@ -261,6 +262,7 @@ fn describe_replica(name: &str, fault: &ReplicaFault) -> String {
 fn advise_on_replica(name: &str, fault: &ReplicaFault, is_backup_running: bool) -> String {
     match fault {
         ReplicaFault::Unreadable(_) => "check the replica's server, and its address and credentials".into(),
+        ReplicaFault::OtherArchive => "keep that archive, and give the replica an empty bucket or folder".into(),
         ReplicaFault::Behind(_) if is_backup_running => "read the agent's log, which says why it has not copied".into(),
         ReplicaFault::Behind(_) => format!("run {}", quote(command!("copy").on_named_archive())),
         ReplicaFault::Damaged(_) => {

@@ -221,10 +221,13 @@ impl Drill<'_> {
         let made = made.into_iter().filter_map(|(check, is_made)| is_made.then_some(check));
         let is_failure = !report.has_passed || report.find_unresolved().is_some();
         let timeline = self.catalog.resolve(self.asked()).map(|point| point.timeline);
+        let current = self.catalog.current();
+        let timeline = report.timeline.or(timeline.ok()).unwrap_or(current.id);
+        let names_newest = timeline == current.id && report.revision == current.newest_revision();
         DrillScope {
-            timeline: report.timeline.or(timeline.ok()).unwrap_or(self.catalog.current().id),
+            timeline,
             // a difference from the running Milvus is about the newest point in time, whichever one was restored
-            is_newest: request.is_of_newest || report.has_passed && is_failure,
+            is_newest: request.is_of_newest || is_failure && (report.has_passed || names_newest),
             checks: made.filter(|check| !is_failure || report.failed_checks.contains(check)).collect(),
             archive_bytes: self.catalog.totals().bytes,
         }

@@ -95,6 +95,16 @@ impl Answers {
         }
     }
 
+    /// The same answers, with unknown in place of yes for the questions that `judge` does not ask.
+    #[must_use]
+    pub fn examined_by(self, judge: Judge) -> Self {
+        let limit = |question| match judge.questions().contains(&question) {
+            true => self.get(question),
+            false => self.get(question).max(Answer::Unknown),
+        };
+        Self { restore: limit(Question::Restore), history: limit(Question::History), milvus: limit(Question::Milvus) }
+    }
+
     pub(super) fn of(findings: &[Finding]) -> Self {
         let worst = |asked: Question| {
             let effects = findings.iter().flat_map(Finding::effects);

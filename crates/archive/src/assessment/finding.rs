@@ -70,8 +70,8 @@ pub enum Finding {
     SourceLost {
         /// What it has lost.
         loss: SourceLoss,
-        /// Whether a restore therefore needs a flag.
-        needs_flag: bool,
+        /// Whether a restore goes back to before the loss, and that point in time is incomplete.
+        has_no_point: bool,
     },
     /// Milvus writes to the collections with these IDs, whose keys were deleted.
     CollectionsUnnamed(Vec<i64>),
@@ -130,6 +130,8 @@ pub enum ReplicaFault {
     Behind(Option<u64>),
     /// It has damaged or missing files, such as this one.
     Damaged(String),
+    /// Its address has an archive that is not a copy of this one.
+    OtherArchive,
 }
 
 /// What is wrong with the metadata store.
@@ -207,6 +209,8 @@ impl Finding {
         match self {
             Self::ArchiveEmptied(_) => &[(Restore, No), (History, No)],
             Self::ArchiveUnreadable(_) | Self::FilesUnchecked(_) => &[(Restore, Unknown), (History, Unknown)],
+            // a restore reads the records instead
+            Self::CatalogDamaged(damage) if damage.is_of_checkpoint() => &[(History, No)],
             Self::CatalogDamaged(_) | Self::FilesDamaged(DamagedFiles { affects_newest: true, .. }) => {
                 &[(Restore, No), (History, No)]
             }
@@ -224,7 +228,7 @@ impl Finding {
             Self::KeyUnknown => &[(Restore, Unknown)],
             Self::Replica { fault: ReplicaFault::Unreadable(_), .. } => &[(History, Unknown)],
             Self::Replica { .. } => &[(History, No)],
-            Self::SourceLost { needs_flag: true, .. } => &[(Restore, No), (Milvus, No)],
+            Self::SourceLost { has_no_point: true, .. } => &[(Restore, No), (Milvus, No)],
             Self::Store(StoreFault::NotConfigured | StoreFault::NotCompared | StoreFault::Unreadable(_))
             | Self::QueueGap { .. }
             | Self::WritesUnconfirmed(WriteCheck { state: CheckState::Unknown, .. }) => &[(Milvus, Unknown)],

@@ -4,8 +4,8 @@
 //! catalog ──────────────▶ Evidence ─▶ assess ─▶ three answers, and the open findings
 //! files, store, replicas ──┘
 //! ```
-//! The backup is OK exactly if the default restore needs no further flag, loses no more than the allowed period, and no
-//! finding about the newest point in time is open. Commands, alarms and pages differ only in their evidence, and in the
+//! All three answers are yes exactly if the default restore needs no further flag, loses no more than the allowed period,
+//! and no finding is open. Commands, alarms and pages differ only in their evidence, and in the
 //! [questions](Judge::questions) that they ask.
 
 mod answers;
@@ -97,11 +97,8 @@ fn judge_newest_point(protection: &Protection, limits: &Limits) -> Vec<Finding> 
 fn judge_source(protection: &Protection, limits: &Limits) -> Vec<Finding> {
     let mut findings = Vec::new();
     if let Some(loss) = protection.loss.clone().filter(|_| !limits.accepts_loss) {
-        let needs_flag = matches!(
-            protection.default_restore,
-            DefaultRestore::Refused(Refusal::Loss(_)) | DefaultRestore::BeforeLoss { is_complete: false, .. }
-        );
-        findings.push(Finding::SourceLost { loss, needs_flag });
+        let has_no_point = matches!(protection.default_restore, DefaultRestore::BeforeLoss { is_complete: false, .. });
+        findings.push(Finding::SourceLost { loss, has_no_point });
     }
     if !protection.unnamed.is_empty() {
         findings.push(Finding::CollectionsUnnamed(protection.unnamed.clone()));

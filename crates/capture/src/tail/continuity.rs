@@ -1,6 +1,7 @@
 //! Compares a store with the end of a timeline as a backup would, but writes nothing.
 
 use async_recursion::async_recursion as boxed;
+use eyrie_archive::catalog::UNKNOWN_CLUSTER;
 use eyrie_archive::{Revision, Timeline};
 use eyrie_repository::source::Source;
 use eyrie_repository::{ErrorKind, Result};
@@ -16,6 +17,10 @@ use crate::watch::{ChangeStream, ResumePoint, SourceEvent};
 #[boxed]
 pub async fn find_other_history(source: &Source, line: &Timeline) -> Result<Option<String>> {
     let Some(revision) = line.newest_revision() else { return Ok(None) };
+    // a rebuilt catalog does not know its source
+    if line.source.cluster == UNKNOWN_CLUSTER {
+        return find_other_milvus(source, line, revision).await;
+    }
     let cluster = ClusterId(u64::from_str_radix(&line.source.cluster, 16).unwrap_or_default());
     let (digest, _) = known_end(line, revision);
 

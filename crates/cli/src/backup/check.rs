@@ -60,12 +60,17 @@ impl Check {
         let mut examination = Examination::of_archive(&archive).await.or_refuse(self.output)?;
         let now = UnixMillis::now();
         examination.add_store(&config, &archive).await;
+        if !self.for_init && !config.source.endpoints.is_empty() {
+            examination.add_agent(&config).await;
+        }
         let assessment = assess(&examination.evidence, &self.ages.limits(&config), now);
 
         let catalog = examination.catalog().expect("the archive was read");
         let advisor = self.settings.advisor(Some(catalog));
         let verdict = protection::read(&archive, catalog).await;
         let risk = ShownWarning::of_shared_place(SharedPlace::of_all_copies(&config), catalog);
+
+        let is_archive_only = self.archive_only || catalog.replica().is_some();
 
         let mut page = String::new();
         // the verdict is only that of the catalog
@@ -78,7 +83,7 @@ impl Check {
         page.extend(risk.iter().filter(|_| !self.for_init).map(ToString::to_string));
         let answer = assessment.answer_for(Judge::Check);
         if !(self.for_init && answer == Answer::Yes) {
-            page = format!("{}\n{page}", write_headline(&assessment));
+            page = format!("{}\n{page}", write_headline(&assessment, is_archive_only));
         }
 
         let names = read_names(&config, catalog, &page).await.unwrap_or_default();
@@ -86,10 +91,11 @@ impl Check {
             Output::Json => {
                 let mut value = to_json(&assessment, &verdict, now);
                 value["warnings"] = json!(Vec::from_iter(risk));
-                if self.archive_only || catalog.replica().is_some() {
+                if is_archive_only {
                     value["archive_only"] = true.into();
                 }
-                protection::add_assessment(&mut value, &assessment, advisor);
+                let judge = if config.source.endpoints.is_empty() { Judge::Backup } else { Judge::Check };
+                protection::add_assessment(&mut value, &assessment, judge, advisor);
                 names.fill_in_json(&mut value);
                 out(&format!("{value}\n"));
             }
@@ -101,9 +107,10 @@ impl Check {
     }
 }
 
-fn write_headline(assessment: &Assessment) -> String {
+fn write_headline(assessment: &Assessment, is_archive_only: bool) -> String {
     let problems = list_problems(assessment).join("; ");
     match assessment.answer_for(Judge::Check) {
+        Answer::Yes if is_archive_only => "OK for the archive only: the metadata store was not read".to_owned(),
         Answer::Yes => "OK".to_owned(),
         Answer::Unknown => format!("UNKNOWN: {problems}"),
         Answer::No if assessment.findings_for(Judge::Check).all(Finding::is_waiting) => format!("WAITING: {problems}"),

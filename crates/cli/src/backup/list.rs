@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use eyrie_agent::assessment::assess_without_age;
-use eyrie_archive::assessment::{Evidence, Judge};
+use eyrie_archive::assessment::{Evidence, Finding, Judge};
 use eyrie_archive::rows::{RowSpan, RowVerdict};
 use eyrie_archive::{
     Catalog, Installation, Installations, MissingData, PointInTime, Reading, RevisionPoint, RevisionRange, Timeline,
@@ -47,12 +47,17 @@ impl List {
         };
         let installed = installed(&archive, &reading.catalog).await;
         let verdict = protection::read(&archive, &reading.catalog).await;
-        let assessment = assess_without_age(&config, &Evidence::of(&reading));
+        let mut evidence = Evidence::of(&reading);
+        evidence.findings.extend(match archive.probe(&reading.catalog).await {
+            Ok(damage) => damage.map(Finding::FilesDamaged),
+            Err(error) => Some(Finding::FilesUnchecked(error.what())),
+        });
+        let assessment = assess_without_age(&config, &evidence);
         let advisor = self.settings.advisor(Some(&reading.catalog));
         match self.output {
             Output::Json => {
                 let mut all = machine(&reading);
-                protection::add_assessment(&mut all, &assessment, advisor);
+                protection::add_assessment(&mut all, &assessment, Judge::Backup, advisor);
                 all["protection"] = protection::machine(&verdict, UnixMillis::now());
                 all["holds"] = hold::machine(&reading.catalog);
                 all["outages"] = reading.catalog.timelines().flat_map(outages).collect();
@@ -69,7 +74,11 @@ impl List {
             }
             Output::Text => {
                 let mut page = text(&archive, &reading, &installed) + &hold::text(&reading.catalog);
-                page += &format!("\n{}", protection::text(&verdict, &reading.catalog, UnixMillis::now(), advisor));
+                page += "\n";
+                // the verdict is only that of the catalog
+                if !assessment.findings.iter().any(protection::is_unrecorded_damage) {
+                    page += &protection::text(&verdict, &reading.catalog, UnixMillis::now(), advisor);
+                }
                 page += &protection::list_problems(&assessment, Judge::Backup, advisor, protection::is_in_text);
                 match &logical {
                     None => {}

@@ -86,9 +86,9 @@ pub(super) fn list_problems(
     others.map(|finding| format!("Problem: {}.\n  Next: {}.\n", describe(finding), advisor.advise(finding))).collect()
 }
 
-/// Adds the answers and the findings to an object of JSON.
-pub(super) fn add_assessment(value: &mut Value, assessment: &Assessment, advisor: Advisor) {
-    value["answers"] = json!(assessment.answers);
+/// Adds the answers and the findings to an object of JSON. Only a question that `judge` has examined can have a yes.
+pub(super) fn add_assessment(value: &mut Value, assessment: &Assessment, judge: Judge, advisor: Advisor) {
+    value["answers"] = json!(assessment.answers.examined_by(judge));
     value["findings"] = json!(ShownFinding::list(assessment, advisor));
 }
 

@@ -182,7 +182,7 @@ impl Writing {
                     value["flush"] = serde_json::json!(flush);
                 }
                 if let Some(assessment) = assessment {
-                    protection::add_assessment(&mut value, assessment, advisor);
+                    protection::add_assessment(&mut value, assessment, Judge::Backup, advisor);
                 }
                 progress::json(&value);
             }

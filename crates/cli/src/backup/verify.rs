@@ -133,7 +133,7 @@ impl Verify {
             Output::Json => {
                 let mut value = machine(report, &recorded, repairs);
                 value["ok"] = (answer == Answer::Yes).into();
-                protection::add_assessment(&mut value, &assessment, advisor);
+                protection::add_assessment(&mut value, &assessment, Judge::Verify, advisor);
                 out(&format!("{value}\n"));
             }
             Output::Text => {

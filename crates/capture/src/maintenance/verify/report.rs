@@ -222,7 +222,7 @@ impl Report {
     pub fn summarize_damage(&self) -> Option<DamagedFiles> {
         let affects_newest = self.is_index_damaged()
             || self.recorded.findings.iter().any(|finding| match finding {
-                OpenFinding::CatalogDamaged(_) => true,
+                OpenFinding::CatalogDamaged(damage) => !damage.is_of_checkpoint(),
                 OpenFinding::FilesDamaged(files) => files.affects_newest,
                 _ => false,
             });
