@@ -39,7 +39,8 @@ fn a_store_that_cannot_be_read_is_unknown_and_never_ok() -> Result<()> {
     assert_eq!(ask(&milvus)?, (2, "yes yes unknown".into()));
     assert_eq!(milvus.try_backup(&format!("check {ANY_AGE}"))?.0, 2);
     for line in [&format!("check --archive-only {ANY_AGE}"), "list"] {
-        let output: Value = serde_json::from_str(&milvus.backup(&format!("{line} --output json"))?)?;
+        let output = milvus.backup(&format!("{line} --output json"))?;
+        let output: Value = serde_json::from_str(output.lines().next().unwrap_or_default()).context(output.clone())?;
         assert_eq!(output["answers"], json!({"restore": "yes", "history": "unknown", "milvus": "unknown"}), "{line}");
     }
     Ok(())
@@ -91,7 +92,7 @@ fn a_failed_drill_is_closed_only_by_one_that_repeats_its_point_and_its_check() -
 #[test]
 fn only_a_copy_of_this_archive_counts_as_its_replica() -> Result<()> {
     let mut milvus = protect()?;
-    milvus.backup("take --archive ./other")?;
+    milvus.backup("take --config eyrie.yaml --archive ./other")?;
     milvus.config["replicas"] = json!([{"name": "second", "archive": milvus.path("other")}]);
     assert_eq!(ask(&milvus)?, (1, "yes no yes".into()));
 

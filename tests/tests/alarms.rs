@@ -109,8 +109,7 @@ fn the_agent_continues_after_a_lost_record_unless_that_had_a_hold() -> Result<()
             world.milvus.backup_ok("release kept")?;
         }
         world.milvus.flush(2)?;
-        let revision = world.milvus.store.revision()?;
-        world.until("the monitor has read the records", || world.overview()["recoverable_revision"] == revision)?;
+        world.until("the monitor has read the records", || world.overview()["archive"]["objects"] == 4)?;
 
         let records = files(&world.milvus.path("archive/catalog"))?;
         let lost = records.iter().find(|(_, record)| String::from_utf8_lossy(record).contains("\"kept\""));
@@ -123,7 +122,8 @@ fn the_agent_continues_after_a_lost_record_unless_that_had_a_hold() -> Result<()
             ensure!(!wait_until(Duration::from_secs(12), is_told), "the hold was given up");
             world.alarm("damaged", 503).map(drop)
         } else {
-            ensure!(wait_until(2 * TIMEOUT, is_told), "the agent has not continued");
+            wait_until(TIMEOUT, is_told);
+            world.until("the agent continues", is_told)?;
             world.protected()
         }
     })

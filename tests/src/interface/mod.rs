@@ -41,7 +41,8 @@ use serde_json::{Map, Value};
 const TIMING_DEPENDENT: [&str; 2] = [": event progress", "never-backed-up"];
 
 /// Results of a release that were wrong. These commands said that all was well after a failed drill.
-const CORRECTED: [&str; 3] = [
+const CORRECTED: [&str; 4] = [
+    "exit-codes: backup take --config {dir}/eyrie.yaml --take-over is 1; it was 0",
     "exit-codes: backup list --config {dir}/eyrie.yaml --output json is [0,1]; it was 0",
     "exit-codes: backup take --config {dir}/short.yaml is 1; it was 0",
     "exit-codes: backup verify --config {dir}/short.yaml --read-data is 1; it was 0",
