@@ -218,7 +218,7 @@ groups:
           summary: The last restore drill failed
           description: A real restore may fail in the same way. The agent's log says what differed.
       - alert: EyrieBackupNotRestorable
-        expr: eyrie_backup_answer{question="restore",answer="yes"} == 0
+        expr: eyrie_backup_answer{answer="yes",question="restore"} == 0
         for: 15m
         labels: {severity: critical}
         annotations:
