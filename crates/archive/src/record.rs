@@ -459,6 +459,9 @@ pub struct HoleFound {
     pub to: Option<Revision>,
     /// Cause, as text. Decisions use [`HoleFound::kind`].
     pub cause: String,
+    /// The same as a code. Releases up to 0.3.0 did not store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub code: Option<HoleCause>,
     /// The missing objects, at most [`crate::limits::NAMED_MAX`].
     pub objects: Vec<SourcePath>,
     /// Number of missing objects. At least 1, also if `objects` is empty because it is not known what is missing.
@@ -469,6 +472,11 @@ pub struct HoleFound {
 }
 
 impl HoleFound {
+    /// A range of which it is not known which objects are missing.
+    pub fn unnamed(from: Revision, to: Option<Revision>, code: HoleCause, cause: impl Into<String>) -> Self {
+        Self { from, to, cause: cause.into(), code: Some(code), objects: Vec::new(), count: 1, details: Vec::new() }
+    }
+
     /// Whether the range contains the revision.
     pub fn contains(&self, revision: Revision) -> bool {
         self.from <= revision && self.to.is_none_or(|to| revision <= to)
@@ -476,7 +484,7 @@ impl HoleFound {
 
     /// The meaning of its cause.
     pub fn kind(&self) -> HoleCause {
-        HoleCause::parse(&self.cause)
+        self.code.unwrap_or_else(|| HoleCause::parse(&self.cause))
     }
 
     /// Whether it only reports an unknown key that names no object. All objects were archived as usual.

@@ -202,6 +202,7 @@ fn objects() -> impl Strategy<Value = RecordBody> {
                 from,
                 to,
                 cause,
+                code: None,
                 objects,
                 count,
                 details: Vec::new()
@@ -407,8 +408,15 @@ fn with_number(framed: &str, place: prop::sample::Index, number: i64, how: i32) 
 #[test]
 fn a_record_too_large_is_refused() {
     let objects = vec![SourcePath::new("x".repeat(1024)).unwrap(); 1100];
-    let found =
-        HoleFound { from: Revision(1), to: None, cause: String::new(), objects, count: 1100, details: Vec::new() };
+    let found = HoleFound {
+        from: Revision(1),
+        to: None,
+        cause: String::new(),
+        code: None,
+        objects,
+        count: 1100,
+        details: Vec::new(),
+    };
     let mut record = kit_record();
     record.what = RecordBody::HoleFound(found);
     assert_says!(encode_record(&record).unwrap_err(), "record_is_too_large");

@@ -192,7 +192,15 @@ fn a_snapshot_with_missing_objects_does_not_take_the_place_of_a_complete_one() {
         assert!(!keeps(&plan(&archive.catalog, &policy, archive.now).unwrap(), complete), "{policy}");
 
         let (from, objects) = (Revision(incomplete), vec![object(incomplete).source]);
-        let hole = HoleFound { from, to: Some(from), cause: "a test".into(), objects, count: 1, details: Vec::new() };
+        let hole = HoleFound {
+            from,
+            to: Some(from),
+            cause: "a test".into(),
+            code: None,
+            objects,
+            count: 1,
+            details: Vec::new(),
+        };
         archive.write(RecordBody::HoleFound(hole));
         assert!(keeps(&plan(&archive.catalog, &policy, archive.now).unwrap(), complete), "{policy}");
     }

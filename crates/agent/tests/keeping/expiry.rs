@@ -321,7 +321,8 @@ async fn a_file_without_a_record_stays_while_it_is_new_or_may_be_the_only_copy()
     assert_eq!(list(&sample.catalog).await, [orphans[0]]);
 
     let (from, cause) = (Revision(65), "a test".into());
-    let hole = HoleFound { from, to: Some(from), cause, objects: Vec::new(), count: 1, details: Vec::new() };
+    let hole =
+        HoleFound { from, to: Some(from), cause, code: None, objects: Vec::new(), count: 1, details: Vec::new() };
     sample.write(RecordBody::HoleFound(hole)).await;
     assert!(list(&sample.catalog).await.is_empty());
 }

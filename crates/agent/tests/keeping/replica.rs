@@ -110,7 +110,15 @@ async fn revisions_whose_objects_expired_before_they_were_copied_are_not_complet
     origin.full(10).await;
     origin.cut(11, 20).await;
     let objects = vec![SourcePath::new("files/late").unwrap()];
-    let hole = HoleFound { from: Revision(13), to: None, cause: "x".into(), objects, count: 1, details: Vec::new() };
+    let hole = HoleFound {
+        from: Revision(13),
+        to: None,
+        cause: "x".into(),
+        code: None,
+        objects,
+        count: 1,
+        details: Vec::new(),
+    };
     let hole = origin.write(RecordBody::HoleFound(hole)).await;
     origin.full(25).await;
     let replica = hasty();

@@ -11,7 +11,7 @@ use crate::{
     encryption::KeyPeriod,
     ids::{ArchiveId, LivedMillis, Revision, Seq, Sha256, StoredPath, TimelineId, UnixMillis, WriterId},
     limits::OUTAGE_MS,
-    record::{FullTaken, HoleFound, Link, Opened, Segment, Source},
+    record::{FullTaken, HoleCause, HoleFound, Link, Opened, Segment, Source},
 };
 
 /// The `why` of every rebuilt timeline.
@@ -215,8 +215,7 @@ impl Builder<'_> {
 
     fn add_hole(&mut self, line: &mut Timeline) {
         let Some(to) = line.newest_revision().filter(|_| line.source.objects) else { return };
-        let (cause, objects, details) = (UNKNOWN_OBJECTS.into(), Vec::new(), Vec::new());
-        let found = HoleFound { from: Revision(1), to: Some(to), cause, objects, count: 1, details };
+        let found = HoleFound::unnamed(Revision(1), Some(to), HoleCause::NotCopied, UNKNOWN_OBJECTS);
         line.holes.insert(self.next_seq(), Hole { found, at_ms: self.now });
     }
 

@@ -1,4 +1,6 @@
-//! Reads the sentence that a record of missing objects stores as its cause.
+//! The cause of missing objects. A record stores a code; in a record of release 0.3.0 or earlier, the sentence is read.
+
+use serde::{Deserialize, Serialize};
 
 /// How the cause of a hole begins that comes from damage to one archive, and says nothing about its copies.
 pub const INDEX_FILE_LOST: &str = "an object index file was lost";
@@ -7,7 +9,7 @@ pub const EXISTS_CAUSE: &str = "Milvus's bucket has ";
 /// The cause of a hole that only the replica has.
 pub(crate) const NOT_IN_REPLICA: &str = "the origin of this replica expired or lost them before they were copied";
 
-/// How the stored sentences begin. Archives keep them for ever, so none may change.
+/// How the sentences of records without a code begin.
 const SENTENCES: [(&str, HoleCause); 14] = [
     (INDEX_FILE_LOST, HoleCause::IndexLost),
     (EXISTS_CAUSE, HoleCause::NotAccepted),
@@ -27,7 +29,8 @@ const SENTENCES: [(&str, HoleCause); 14] = [
 ];
 
 /// Why an archive lacks objects.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum HoleCause {
     /// A file of the object index was lost.
     IndexLost,
@@ -41,13 +44,14 @@ pub enum HoleCause {
     UnknownTimestampKey,
     /// A file of the object index was lost under the first release, which wrote no packs.
     LostBeforePacks,
-    /// Any other sentence, such as one of a later release.
+    /// Any other sentence, or a code of a later release.
+    #[serde(other)]
     Unknown,
 }
 
 impl HoleCause {
-    /// The meaning of a stored sentence.
-    pub fn parse(stored: &str) -> Self {
+    /// The meaning of the sentence in a record without a code.
+    pub(super) fn parse(stored: &str) -> Self {
         let key = stored.strip_prefix("the metadata is not understood, so objects may be missing: unknown key `");
         if key.and_then(|rest| rest.split_once('`')).is_some_and(|(key, _)| key.ends_with("/idTimestamp")) {
             return Self::UnknownTimestampKey;
@@ -70,6 +74,18 @@ impl HoleCause {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::record::HoleFound;
+
+    #[test]
+    fn a_stored_code_overrules_the_sentence() {
+        let read = |code: &str| {
+            let text = format!(r#"{{"from":1,"to":null,"cause":"{INDEX_FILE_LOST}",{code}"objects":[],"count":1}}"#);
+            serde_json::from_str::<HoleFound>(&text).unwrap().kind()
+        };
+        assert_eq!(read(""), HoleCause::IndexLost);
+        assert_eq!(read(r#""code":"not_copied","#), HoleCause::NotCopied);
+        assert_eq!(read(r#""code":"of_a_later_release","#), HoleCause::Unknown);
+    }
 
     #[test]
     fn only_a_known_sentence_lets_unlisted_bytes_go() {

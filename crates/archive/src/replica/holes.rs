@@ -62,8 +62,7 @@ impl Catalogs<'_> {
         let explained = listed.into_iter().chain(complete).chain(wanted.iter().map(range));
         let unexplained = subtract(runs, explained);
         wanted.extend(unexplained.into_iter().map(|Run { from, to }| {
-            let cause = NOT_IN_REPLICA.into();
-            let found = HoleFound { from, to: Some(to), cause, objects: Vec::new(), count: 1, details: Vec::new() };
+            let found = HoleFound::unnamed(from, Some(to), HoleCause::NotInReplica, NOT_IN_REPLICA);
             Hole { found, at_ms: self.origin.head_at_ms }
         }));
         wanted

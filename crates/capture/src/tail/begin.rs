@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime};
 
 use eyrie_archive::limits::INDEX_PART_LINES;
-use eyrie_archive::record::{HoleFound, Opened, Source};
+use eyrie_archive::record::{HoleCause, HoleFound, Opened, Source};
 use eyrie_archive::{Catalog, RecordBody, Revision, Timeline, UnixMillis};
 use eyrie_milvus::References;
 use eyrie_object_storage::crypto::Identities;
@@ -299,9 +299,8 @@ impl<'a> Run<'a> {
             return Ok(());
         }
         let cause = "the backup was interrupted before their objects were copied, and the source no longer has that \
-                     history"
-            .into();
-        let hole = HoleFound { from, to: Some(to), cause, objects: Vec::new(), count: 1, details: Vec::new() };
+                     history";
+        let hole = HoleFound::unnamed(from, Some(to), HoleCause::NotCopied, cause);
         self.writer.append(RecordBody::HoleFound(hole)).await
     }
 

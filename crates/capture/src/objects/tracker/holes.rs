@@ -32,6 +32,7 @@ pub(super) struct Absence {
     /// `None` while the newest revision needs the object.
     pub(super) to: Option<Revision>,
     pub(super) cause: String,
+    pub(super) code: HoleCause,
     pub(super) detail: MissingObject,
 }
 
@@ -87,7 +88,7 @@ impl Absences {
                 if !is_archived(hole, path, detail.len) {
                     absences.add(
                         path.as_str(),
-                        Absence { from: hole.from, to: hole.to, cause: hole.cause.clone(), detail },
+                        Absence { from: hole.from, to: hole.to, cause: hole.cause.clone(), code: hole.kind(), detail },
                     );
                 }
             }
@@ -103,7 +104,8 @@ impl Absences {
             |old: &&mut Absence| old.to.is_none_or(|to| to >= new.from) && new.to.is_none_or(|to| to >= old.from);
         match ranges.iter_mut().find(overlaps) {
             Some(old) => {
-                if HoleCause::parse(&new.cause) == HoleCause::NotAccepted {
+                if new.code == HoleCause::NotAccepted {
+                    old.code = new.code;
                     old.cause = new.cause;
                 }
                 old.from = old.from.min(new.from);
@@ -134,7 +136,7 @@ impl Absences {
 
     /// Adds a range without names.
     pub(super) fn add_unnamed(&mut self, from: Revision, to: Option<Revision>, cause: String, kind: UnnamedKind) {
-        let hole = HoleFound { from, to, cause, objects: Vec::new(), count: 1, details: Vec::new() };
+        let hole = HoleFound::unnamed(from, to, HoleCause::NotCopied, cause);
         self.unnamed.push(Unnamed { hole, kind });
         self.is_changed = true;
     }
@@ -244,12 +246,12 @@ impl Absences {
         let mut groups: BTreeMap<_, Vec<(&String, &MissingObject)>> = BTreeMap::new();
         for (path, ranges) in &self.objects {
             for range in ranges {
-                groups.entry((range.from, range.to, &range.cause)).or_default().push((path, &range.detail));
+                groups.entry((range.from, range.to, &range.cause, range.code)).or_default().push((path, &range.detail));
             }
         }
 
         let mut records: Vec<HoleFound> = self.unnamed.iter().map(|one| one.hole.clone()).collect();
-        for ((from, to, cause), objects) in groups {
+        for ((from, to, cause, code), objects) in groups {
             // the last record counts what exceeds the limit
             let (named, rest) = objects.split_at(objects.len().min((HOLE_RECORDS_MAX - 1) * NAMED_MAX));
             for part in named.chunks(NAMED_MAX).chain([rest]).filter(|part| !part.is_empty()) {
@@ -258,7 +260,12 @@ impl Absences {
                     .take(NAMED_MAX)
                     .filter_map(|(path, detail)| Some((SourcePath::new(path.as_str()).ok()?, (*detail).clone())));
                 let (objects, details) = valid.unzip();
-                records.push(HoleFound { from, to, cause: cause.clone(), objects, count: part.len() as u64, details });
+                records.push(HoleFound {
+                    objects,
+                    count: part.len() as u64,
+                    details,
+                    ..HoleFound::unnamed(from, to, code, cause)
+                });
             }
         }
         records

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use eyrie_archive::Revision;
-use eyrie_archive::record::{Collection, EXISTS_CAUSE, MissingObject};
+use eyrie_archive::record::{Collection, EXISTS_CAUSE, HoleCause, MissingObject};
 use eyrie_milvus::object::is_written_again;
 use eyrie_milvus::rebuild::is_derived;
 use eyrie_milvus::{LossImpact, ObjectName, References};
@@ -77,7 +77,8 @@ impl ObjectTracker {
         if !is_derived && (open.was_needed || !open.is_passed_over) {
             let last_needed = open.last_needed().unwrap_or(self.now.before()).max(open.since);
             let to = open.is_passed_over.then_some(last_needed);
-            let absence = Absence { from: open.since, to, cause: miss.cause(open.len), detail: open.detail(path) };
+            let (code, cause) = miss.cause(open.len);
+            let absence = Absence { from: open.since, to, cause, code, detail: open.detail(path) };
             self.absences.add(path, absence);
         }
         self.set_aside(path);
@@ -212,7 +213,10 @@ impl ObjectTracker {
 
         if open.is_holding && open.was_needed && from <= to && !(has_content && open.trust == Trust::Full) {
             let cause = "it was written again before it could be copied".into();
-            self.absences.add(path, Absence { from, to: Some(to), cause, detail: open.detail(path) });
+            self.absences.add(
+                path,
+                Absence { from, to: Some(to), cause, code: HoleCause::NotCopied, detail: open.detail(path) },
+            );
         }
         self.absences.end(path, to, to.next());
     }
@@ -301,15 +305,14 @@ impl PendingObject {
 }
 
 impl Miss {
-    fn cause(self, expected_len: Option<u64>) -> String {
+    fn cause(self, expected_len: Option<u64>) -> (HoleCause, String) {
+        let exists = |problem: String| (HoleCause::NotAccepted, format!("{EXISTS_CAUSE}{problem}"));
         match (self, expected_len) {
             (Self::OtherSize(len), Some(expected)) => {
-                format!("{EXISTS_CAUSE}{len} bytes of it, but the metadata says {expected}")
+                exists(format!("{len} bytes of it, but the metadata says {expected}"))
             }
-            (Self::Cut(len), _) => {
-                format!("{EXISTS_CAUSE}{len} bytes of it, and its format shows that it is incomplete")
-            }
-            _ => "not found in Milvus's bucket".into(),
+            (Self::Cut(len), _) => exists(format!("{len} bytes of it, and its format shows that it is incomplete")),
+            _ => (HoleCause::NotCopied, "not found in Milvus's bucket".into()),
         }
     }
 }

@@ -2,7 +2,9 @@
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::catalog::Totals;
-use eyrie_archive::record::{DamagedFile, DeletionDone, Depth, HoleFound, INDEX_FILE_LOST, IndexMerged, Verified};
+use eyrie_archive::record::{
+    DamagedFile, DeletionDone, Depth, HoleCause, HoleFound, INDEX_FILE_LOST, IndexMerged, Verified,
+};
 use eyrie_archive::{Catalog, Line, RecordBody, ReferencedRange, Seq, SourcePath, StoredPath, TimelineId};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::PagedMap;
@@ -83,9 +85,8 @@ impl Reading {
         let ranges = self.retained_ranges(catalog);
         let timeline = catalog.current().id;
         let hole = |range: &ReferencedRange| {
-            let cause = cause.clone()?;
-            let count = self.missing.max(1);
-            Some(HoleFound { from: range.from, to: range.to, cause, objects: Vec::new(), count, details: Vec::new() })
+            let hole = HoleFound::unnamed(range.from, range.to, HoleCause::IndexLost, cause.as_ref()?);
+            Some(HoleFound { count: self.missing.max(1), ..hole })
         };
         let holes = ranges.iter().filter(|range| range.timeline == timeline).filter_map(hole).collect();
         let earlier = cause.clone().and_then(|what| self.earlier_damage(catalog, &ranges, what));
