@@ -27,6 +27,7 @@
 //! recorded_milvus    the keys and objects of a stopped one
 //! revisions  the revisions of a recording, repeated in a store
 //! small_milvus   a few keys and objects like those of Milvus, with a backup configuration
+//! rocksmq    a message queue that the real RocksDB writes
 //! large_milvus   the keys and a computed bucket of a Milvus with millions of objects
 //! lifecycle  random histories of a backup, checked against a model
 //! files      the content of a folder, and the commands of a page
@@ -65,6 +66,7 @@ pub mod open_calls;
 pub mod place;
 pub mod recorded_milvus;
 pub mod revisions;
+pub mod rocksmq;
 pub mod runbook;
 pub mod small_disk;
 pub mod small_milvus;

@@ -1,13 +1,12 @@
 //! Damage to the archive, and the commands that verify, repair, delete and test it.
 
-use std::path::{Path, PathBuf};
-
 use anyhow::Result;
 
 use super::listing::{Claim, Point};
 use super::probe::{Probe, flags_of};
 use super::steps::choose;
-use super::violation::require;
+use super::storage::Storage;
+use super::violation::{require, violate};
 use super::world::World;
 
 /// More than the configured retention of the change log, which is the shortest possible one.
@@ -21,6 +20,8 @@ pub(super) enum FileKind {
     /// A full snapshot or a change-log segment.
     Metadata,
     Record,
+    /// A file of the row log.
+    Rows,
 }
 
 /// What the test has done to the archive since it was last found intact.
@@ -31,11 +32,15 @@ pub(super) struct Damage {
     pub(super) has_lost_record: bool,
     /// An index file was damaged at any time. A rebuild cannot always confirm what it listed.
     pub(super) has_lost_index_file: bool,
+    /// The catalog was rebuilt at any time.
+    pub(super) has_rebuilt_catalog: bool,
+    /// A file of the row log was damaged at any time.
+    pub(super) has_lost_rows: bool,
 }
 
 struct DamagedFile {
     kind: FileKind,
-    path: PathBuf,
+    name: String,
     original: Vec<u8>,
     /// A verification has read the file and recorded its result, so every output must take the damage into account.
     is_seen: bool,
@@ -65,6 +70,10 @@ impl Damage {
         self.has(FileKind::Index) || self.has(FileKind::Record)
     }
 
+    pub(super) fn forget_files(&mut self) {
+        self.files.clear();
+    }
+
     fn has(&self, kind: FileKind) -> bool {
         self.files.iter().any(|file| file.kind == kind)
     }
@@ -78,37 +87,42 @@ impl World {
             FileKind::Index => &["index"],
             FileKind::Metadata => &["full", "tail"],
             FileKind::Record => &["catalog"],
+            FileKind::Rows => &["rows"],
         };
-        let mut paths: Vec<PathBuf> = folders.iter().flat_map(|folder| self.archive_files(folder)).collect();
-        paths.retain(|path| self.damage.files.iter().all(|file| file.path != *path));
-        let Some(path) = choose(paths, choice / 3) else { return Ok(()) };
-        let Ok(original) = std::fs::read(&path) else { return Ok(()) };
+        let mut names = folders.iter().map(|folder| self.archive_files(folder)).collect::<Result<Vec<_>>>()?.concat();
+        names.retain(|name| self.damage.files.iter().all(|file| file.name != *name));
+        let Some(name) = choose(names, choice / 3) else { return Ok(()) };
+        let Ok(original) = self.storage.read(&name) else { return Ok(()) };
 
-        self.spoil(&path, &original, choice)?;
-        self.damage.files.push(DamagedFile { kind, path, original, is_seen: false });
+        self.spoil(&self.storage, &name, &original, choice)?;
+        self.note_damage(kind, name, original)
+    }
+
+    pub(super) fn note_damage(&mut self, kind: FileKind, name: String, original: Vec<u8>) -> Result<()> {
+        self.damage.files.push(DamagedFile { kind, name, original, is_seen: false });
         self.damage.has_lost_record |= kind == FileKind::Record;
         self.damage.has_lost_index_file |= kind == FileKind::Index;
+        self.damage.has_lost_rows |= kind == FileKind::Rows;
         self.check_after_damage(kind)
     }
 
     /// Does one of these three things to a file with this content.
-    pub(super) fn spoil(&self, path: &Path, original: &[u8], choice: usize) -> Result<()> {
+    pub(super) fn spoil(&self, storage: &Storage, name: &str, original: &[u8], choice: usize) -> Result<()> {
         let middle = original.len() / 2;
-        let shown = path.display();
+        let shown = storage.address(name);
         if choice.is_multiple_of(3) || original.is_empty() {
             self.shell.record(format!("rm {shown}"));
-            std::fs::remove_file(path)?;
+            storage.remove(name)
         } else if choice % 3 == 1 {
             let mut bytes = original.to_vec();
             bytes[middle] ^= 1;
             self.shell
                 .record(format!("printf '\\x{:02x}' | dd of={shown} bs=1 seek={middle} conv=notrunc", bytes[middle]));
-            std::fs::write(path, bytes)?;
+            storage.write(name, &bytes)
         } else {
             self.shell.record(format!("truncate -s {middle} {shown}"));
-            std::fs::write(path, &original[..middle])?;
+            storage.write(name, &original[..middle])
         }
-        Ok(())
     }
 
     /// Verifies, usually every byte; half of the time by a job if an agent runs.
@@ -125,8 +139,7 @@ impl World {
 
     pub(super) fn repair(&mut self) -> Result<()> {
         let is_repairable = |file: &DamagedFile| {
-            let name =
-                file.path.strip_prefix(self.shell.dir.join("archive/objects")).ok().and_then(|name| name.to_str());
+            let name = file.name.strip_prefix("objects/");
             let at_source = name.and_then(|name| self.source.read_object(name.split('%').next()?));
             at_source.is_some_and(|bytes| bytes == file.original)
         };
@@ -141,9 +154,8 @@ impl World {
 
     /// Applies retention, usually after some minutes have passed; half of the time by a job if an agent runs.
     pub(super) fn expire(&mut self, choice: usize) -> Result<()> {
-        if !choice.is_multiple_of(3) {
-            self.clock_offset_secs += RETENTION_PASSED_SECS;
-            self.shell.set_clock(self.clock_offset_secs)?;
+        if !choice.is_multiple_of(3) && self.can_advance_clock(RETENTION_PASSED_SECS) {
+            self.advance_clock(RETENTION_PASSED_SECS)?;
         }
         self.refresh_listing()?;
         self.oracle.has_expired = true;
@@ -214,10 +226,18 @@ impl World {
         let report = format!("{}{listing}", outcome.summary);
         if outcome.code != 0 {
             require!(!self.must_restore_latest(expected), "a drill of a complete point fails", "{report}");
-        } else if self.damage.is_empty() {
+            return Ok(());
+        }
+        if self.damage.is_empty() {
             let revision = outcome.event("drilled")["report"]["revision"].as_i64();
             let is_listed = listing.points_with(Claim::Complete).iter().any(|point| Some(point.revision) == revision);
             require!(is_listed, "a drill passes on a point that is not complete", "{report}");
+        }
+        if self.writer.is_none()
+            && self.damage.is_all_seen()
+            && let Probe::Failed(summary) = self.probe_default()?
+        {
+            violate!("a drill passes, but the default restore fails", "{summary}{report}");
         }
         Ok(())
     }
@@ -266,7 +286,7 @@ impl World {
         self.oracle.has_found_damage |= !self.damage.is_empty();
         self.damage.files.iter_mut().for_each(|file| file.is_seen = true);
         if is_intact {
-            self.damage.files.clear();
+            self.damage.forget_files();
         }
     }
 }

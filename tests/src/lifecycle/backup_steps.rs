@@ -45,7 +45,9 @@ impl World {
         if self.can_be_archived() && self.damage.allows_take(!self.keys.is_empty()) {
             require!(is_complete, "take does not archive an intact source", "{report}");
         }
-        if is_complete && self.damage.is_empty() && !self.model.may_have_large_loss() {
+        // `verdict` checks the findings that a complete point does not close
+        let may_have_finding = self.has_failed_drill || self.damage.has_rebuilt_catalog || self.damage.has_lost_rows;
+        if is_complete && self.damage.is_empty() && !may_have_finding && !self.model.may_have_large_loss() {
             let is_all_complete = listing.ranges.iter().all(|range| range.claim == Claim::Complete);
             require!(outcome.code == 0 || !is_all_complete, "take fails, but everything is complete", "{report}");
         }
@@ -53,6 +55,7 @@ impl World {
         if outcome.code == 0 && self.damage.is_all_seen() {
             let difference = self.compare_newest_with_source()?;
             require!(difference.is_none(), "take does not archive the present state", "{difference:?}\n{report}");
+            self.oracle.taken_write_ms = self.last_write_ms();
         }
         self.check_point_called_incomplete()
     }
@@ -116,7 +119,8 @@ impl World {
     pub(super) fn change_recipients(&mut self, choice: usize) -> Result<()> {
         self.stop_writer(Signal::TERM, "TERM")?;
         self.refresh_listing()?;
-        if choice.is_multiple_of(2) && self.can_rotate() {
+        self.saved_archive = None;
+        if choice.is_multiple_of(2) && self.can_rotate()? {
             return self.rotate_key();
         }
 
@@ -139,9 +143,12 @@ impl World {
 
     pub(super) fn change_clock(&mut self, choice: usize) -> Result<()> {
         let jump_secs = CLOCK_JUMPS_SECS[choice % CLOCK_JUMPS_SECS.len()];
+        // the times of a queue's messages cannot go back
+        if !self.can_advance_clock(jump_secs.abs()) || self.queue.is_some() {
+            return Ok(());
+        }
         let last_run = if jump_secs > 0 { self.idle_full_job()? } else { None };
-        self.clock_offset_secs += jump_secs;
-        self.shell.set_clock(self.clock_offset_secs)?;
+        self.advance_clock(jump_secs)?;
         last_run.map_or(Ok(()), |last_run| self.require_scheduled_full_job(&last_run))
     }
 
@@ -184,7 +191,7 @@ impl World {
         let limit = if must_start { self.shell.timeout } else { REPLACED_WRITER_LIMIT };
         let started = poll(limit, || {
             let has_ended = process.wait(Duration::ZERO)?.is_some();
-            Ok((has_ended || self.newest_record().contains(&name)).then_some(()))
+            Ok((has_ended || self.newest_record()?.contains(&name)).then_some(()))
         })?;
         require!(started.is_some() || !must_start, "a writer does not start", "{}", process.output_end());
 

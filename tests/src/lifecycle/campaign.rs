@@ -4,15 +4,16 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::rc::Rc;
 use std::str::FromStr;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use tempfile::TempDir;
 
 use super::program::Shell;
-use super::steps::{self, Step};
+use super::steps::{self, Action, Step};
+use super::storage::{S3Server, Storage};
 use super::violation::Violation;
 use super::world::{Features, Ports, World};
 
@@ -35,6 +36,8 @@ pub struct Campaign {
     keeps_files: bool,
     features: Features,
     idle_ports: Mutex<Vec<Ports>>,
+    /// Started for the first history that needs it.
+    s3: OnceLock<Result<S3Server>>,
 }
 
 /// How a history failed.
@@ -80,6 +83,7 @@ impl Campaign {
             keeps_files: std::env::var_os("EYRIE_KEEP").is_some(),
             features: detect_features()?,
             idle_ports: Mutex::default(),
+            s3: OnceLock::new(),
         })
     }
 
@@ -175,7 +179,15 @@ impl Campaign {
         let idle = self.idle_ports.lock().expect("no panic with the lock").pop();
         let ports = Rc::new(idle.map_or_else(Ports::claim, Ok)?);
 
-        let result = World::start(shell.clone(), ports.clone(), self.features).and_then(|mut world| {
+        let has = |action| steps.iter().any(|step| step.action == action);
+        let storage = if has(Action::UseS3) {
+            self.s3.get_or_init(S3Server::start).as_ref().map_err(|error| anyhow!("{error:#}"))?.new_storage()
+        } else {
+            Storage::Folder(dir.path().join("archive"))
+        };
+
+        let world = World::start(shell.clone(), ports.clone(), self.features, storage, has(Action::UseQueue));
+        let result = world.and_then(|mut world| {
             world.choose_format(steps)?;
             for step in steps {
                 executed.push(*step);
@@ -233,11 +245,19 @@ fn detect_features() -> Result<Features> {
     let dir = new_folder()?;
     let shell = Shell::new(dir.path(), Duration::from_secs(TIMEOUT_SECS))?;
     let has_status = shell.run("backup status --help")?.code == 0;
+    let has_rebuild = shell.run("backup rebuild --help")?.code == 0;
     let has_allow_unencrypted = shell.run("backup take --help")?.stdout.contains("--allow-unencrypted");
     let has_bucket_job = shell.run("backup heal --help")?.code == 0;
     let has_holds_and_replicas = shell.run("backup hold --help")?.code == 0;
     let has_format_2 = shell.run("backup migrate --help")?.code == 0;
-    Ok(Features { has_status, has_allow_unencrypted, has_bucket_job, has_holds_and_replicas, has_format_2 })
+    Ok(Features {
+        has_status,
+        has_rebuild,
+        has_allow_unencrypted,
+        has_bucket_job,
+        has_holds_and_replicas,
+        has_format_2,
+    })
 }
 
 /// A folder in memory if possible: syncs to a disk would only make histories wait.

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result};
 
+use super::storage::Storage;
 use super::violation::require;
 use super::world::World;
 
@@ -25,11 +26,14 @@ const AGE: Duration = Duration::from_secs(1000 * 24 * 3600);
 
 impl World {
     pub(super) fn add_foreign_file(&mut self, choice: usize) -> Result<()> {
+        // only a folder lets the test set the age of a file
+        let Storage::Folder(archive) = &self.storage else { return Ok(()) };
         // no archive is founded among the objects of a Milvus
         if self.oracle.listing.ranges.is_empty() {
             return Ok(());
         }
-        let path = self.shell.dir.join("archive").join(NAMES[choice % NAMES.len()]);
+        let name = NAMES[choice % NAMES.len()];
+        let path = archive.join(name);
         let (shown, folder) = (path.display(), path.parent().context("its folder")?);
         self.shell.record(format!(
             "mkdir -p {}; printf '{CONTENT}' > {shown}; touch -d 2020-01-01 {shown}",
@@ -39,14 +43,14 @@ impl World {
         fs::create_dir_all(folder)?;
         fs::write(&path, CONTENT)?;
         fs::File::open(&path)?.set_modified(SystemTime::now() - AGE)?;
-        self.foreign_files.push(path);
+        self.foreign_files.push(name.to_owned());
         Ok(())
     }
 
     pub(super) fn check_foreign_files(&self) -> Result<()> {
-        for path in &self.foreign_files {
-            let is_intact = fs::read(path).is_ok_and(|bytes| bytes == CONTENT.as_bytes());
-            require!(is_intact, "a file of others is deleted or changed", "{}", path.display());
+        for name in &self.foreign_files {
+            let is_intact = self.storage.read(name).is_ok_and(|bytes| bytes == CONTENT.as_bytes());
+            require!(is_intact, "a file of others is deleted or changed", "{name}");
         }
         Ok(())
     }

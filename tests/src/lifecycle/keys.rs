@@ -14,13 +14,14 @@ impl World {
     }
 
     /// Whether the archive is intact, has format 2, and its last writer has used the configured key.
-    pub(super) fn can_rotate(&self) -> bool {
-        let names_key = |key: &String| self.last_takeover().contains(key.as_str());
-        self.features.has_format_2
+    pub(super) fn can_rotate(&self) -> Result<bool> {
+        // the newest record that says for whom files are encrypted
+        let takeover = self.read_records()?.find(|text| text.contains("\"sealed_to\"")).unwrap_or_default();
+        Ok(self.features.has_format_2
             && !self.has_format_1
             && self.paused.is_none()
             && self.damage.is_without_trace()
-            && self.recipient.is_some_and(|index| names_key(&self.keys[index]))
+            && self.recipient.is_some_and(|index| takeover.contains(self.keys[index].as_str())))
     }
 
     pub(super) fn rotate_key(&mut self) -> Result<()> {
@@ -35,12 +36,5 @@ impl World {
         self.write_config()?;
         // later damage may keep the replica from getting the key ring
         self.copy_and_check(0)
-    }
-
-    /// The newest record that says for whom files are encrypted; empty if there is none.
-    fn last_takeover(&self) -> String {
-        let mut texts =
-            self.archive_files("catalog").into_iter().rev().filter_map(|path| std::fs::read_to_string(path).ok());
-        texts.find(|text| text.contains("\"sealed_to\"")).unwrap_or_default()
     }
 }

@@ -44,6 +44,8 @@ pub(super) struct Listing {
     pub(super) is_encrypted: bool,
     /// The public keys that the output names anywhere.
     pub(super) recipients: Vec<String>,
+    /// Whether the output says anywhere that a key is needed which it cannot name.
+    pub(super) has_unknown_recipients: bool,
 }
 
 impl Listing {
@@ -59,6 +61,7 @@ impl Listing {
 
         listing.is_encrypted = output["sealed_to"].as_array().is_some_and(|keys| !keys.is_empty());
         listing.recipients = json.split('"').filter(|word| word.starts_with("age1")).map(str::to_owned).collect();
+        listing.has_unknown_recipients = output.to_string().contains(r#""has_unknown_recipients":true"#);
         Ok(listing)
     }
 

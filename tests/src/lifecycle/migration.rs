@@ -14,7 +14,8 @@ const MIGRATE_EVERY: usize = 11;
 
 impl World {
     pub(super) fn choose_format(&mut self, steps: &[Step]) -> Result<()> {
-        let is_chosen = steps.first().is_some_and(|step| step.choice % OLD_FORMAT_EVERY == 1);
+        let is_chosen =
+            steps.iter().find(|step| !step.action.is_setting()).is_some_and(|step| step.choice % OLD_FORMAT_EVERY == 1);
         self.has_format_1 = self.features.has_format_2 && is_chosen;
         self.write_config()
     }
@@ -28,8 +29,9 @@ impl World {
         let complete = self.oracle.listing.points_with(Claim::Complete);
         let outcome = self.shell.run("backup migrate --config eyrie.yaml")?;
         require!(outcome.code == 0, "migrate fails", "{}", outcome.summary);
-        require!(self.newest_record().contains("\"v\":3"), "migrate has no effect", "{}", outcome.summary);
+        require!(self.newest_record()?.contains("\"v\":3"), "migrate has no effect", "{}", outcome.summary);
         self.has_format_1 = false;
+        self.saved_archive = None;
 
         self.refresh_listing()?;
         let listing = &self.oracle.listing;

@@ -185,11 +185,15 @@ impl World {
     }
 
     /// Writes the keys of a new state.
-    fn commit(&mut self, mut state: State) -> Result<()> {
+    pub(super) fn commit(&mut self, mut state: State) -> Result<()> {
         state.write_id = self.model.next_id();
         state.lineage.push(state.write_id);
         state.needs_login = self.source.needs_login;
-        state.revision = self.source.write(&self.model.current().keys(), &state.keys())?;
+        if let (None, Some(queue)) = (state.checkpoint, &self.queue) {
+            state.checkpoint = Some(queue.tick()?);
+        }
+        let before = self.model.current().keys_with_checkpoints();
+        state.revision = self.source.write(&before, &state.keys_with_checkpoints())?;
         self.shell.record(format!("# the source is at revision {}", state.revision));
         self.model.push(state);
         Ok(())

@@ -7,18 +7,21 @@
 //! campaign      runs many histories at once, and shrinks those that fail
 //! steps         the kinds of steps, their names, and the generator
 //! world         one installation, and what the test knows about it
-//!   milvus_steps, source_steps, backup_steps, archive_steps, keys   execute the steps
+//!   milvus_steps, rows, source_steps                            what Milvus and its store do
+//!   backup_steps, archive_steps, archive_losses, expiry, keys   what happens to the backup
 //!   oracle, verdict, probe, pages, reachable, foreign_files     check the invariants
 //!   holds, replica, migration                                   hold points, copy and migrate the archive between steps
 //! model         the true keys and objects of every revision
-//! source        the store and Milvus's bucket
+//! source, queue, storage      the store and Milvus's bucket, Milvus's queue, and the archive's files
 //! program       runs the program, and records its commands
 //! listing, snapshot_file      read the output of `list` and of `restore`
 //! ```
 
+mod archive_losses;
 mod archive_steps;
 mod backup_steps;
 mod campaign;
+mod expiry;
 mod foreign_files;
 mod holds;
 mod keys;
@@ -30,12 +33,15 @@ mod oracle;
 mod pages;
 mod probe;
 mod program;
+mod queue;
 mod reachable;
 mod replica;
+mod rows;
 mod snapshot_file;
 mod source;
 mod source_steps;
 mod steps;
+mod storage;
 mod verdict;
 mod violation;
 mod world;

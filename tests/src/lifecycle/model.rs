@@ -13,7 +13,11 @@ const OBJECT_LEN: usize = 64;
 const MAGIC: &str = "PAR1";
 /// Milvus writes the merged statistics of a segment under this ID, so a second flush reuses the name.
 const MERGED_STATISTICS_ID: u64 = 1;
-const PARTITION: u64 = 2;
+/// The physical channel of all collections.
+pub(super) const CHANNEL: &str = "by-dev-rootcoord-dml_0";
+pub(super) const PARTITION: u64 = 2;
+/// Inserts go to a segment whose key Milvus has not saved yet. Its ID is this number plus the ID of the collection.
+pub(super) const UNSAVED_SEGMENTS: u64 = 1_000_000;
 const FIELD: u64 = 100;
 
 /// The kind of a segment's log.
@@ -42,6 +46,14 @@ pub(super) struct Segment {
     pub(super) objects: Vec<Object>,
 }
 
+/// The position in the queue up to which Milvus has flushed.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Checkpoint {
+    pub(super) id: u64,
+    /// A hybrid timestamp.
+    pub(super) time: u64,
+}
+
 /// The source at one revision.
 #[derive(Debug, Clone, Default)]
 pub(super) struct State {
@@ -56,6 +68,8 @@ pub(super) struct State {
     pub(super) lineage: Vec<u64>,
     /// Whether the revision was written with authentication enabled.
     pub(super) needs_login: bool,
+    /// The checkpoint of all collections, if the history has a queue.
+    pub(super) checkpoint: Option<Checkpoint>,
 }
 
 /// Every state that the source has had.
@@ -72,6 +86,13 @@ pub(super) struct Model {
     removed: BTreeSet<u64>,
     /// The store was put back to a snapshot. A real Milvus may then use any ID again.
     pub(super) was_set_back: bool,
+}
+
+/// Whether the model knows a key. The others are those that a restore adds or rewrites.
+pub(super) fn is_modeled(key: &str) -> bool {
+    let is_unsaved = |id: &str| id.parse::<u64>().is_ok_and(|id| id > UNSAVED_SEGMENTS);
+    let is_of_replay = key.contains("/datacoord-meta/s/") && key.rsplit('/').next().is_some_and(is_unsaved);
+    key != "__eyrie/restore-receipt" && !is_of_replay && !key.contains("/channel-cp/") && !key.contains("/kv/gid/")
 }
 
 impl Object {
@@ -103,12 +124,31 @@ impl State {
 
     pub(super) fn keys(&self) -> Keys {
         let Some(root) = self.root else { return Keys::new() };
-        let mut pairs = vec![("session/version".to_owned(), b"2.6.22".to_vec())];
+        // the queue has the messages of the releases before the streaming service
+        let version = if self.checkpoint.is_some() { "2.3.5" } else { "2.6.22" };
+        let mut pairs = vec![("session/version".to_owned(), version.into())];
         pairs.extend(self.collections.iter().map(|id| collection(*id, &format!("birds_{id}"))));
+        if self.checkpoint.is_some() {
+            // a restore replays no insert into a partition that does not exist
+            let partition = |id| Message::default().number(1, PARTITION).bytes(2, "_default").number(4, id).0;
+            let name = |id| format!("root-coord/partitions/{id}/{PARTITION}");
+            pairs.extend(self.collections.iter().map(|id| (name(*id), partition(*id))));
+        }
         pairs.extend(self.segments.iter().flat_map(|(id, segment)| segment.keys(*id)));
 
         let mut keys: Keys = pairs.into_iter().map(|(key, value)| (format!("{root}/meta/{key}"), value)).collect();
         keys.insert("write-id".into(), self.write_id.to_string().into_bytes());
+        keys
+    }
+
+    /// The same with the checkpoints. A restore rewrites those, so no check compares them.
+    pub(super) fn keys_with_checkpoints(&self) -> Keys {
+        let mut keys = self.keys();
+        if let (Some(root), Some(Checkpoint { id, time })) = (self.root, self.checkpoint) {
+            let position = Message::default().bytes(1, CHANNEL).bytes(2, id.to_le_bytes()).number(4, time).0;
+            let name = |collection| format!("{root}/meta/datacoord-meta/channel-cp/{CHANNEL}_{collection}v0");
+            keys.extend(self.collections.iter().map(|collection| (name(collection), position.clone())));
+        }
         keys
     }
 
@@ -126,7 +166,7 @@ impl State {
 impl Segment {
     fn keys(&self, id: u64) -> Vec<(String, Vec<u8>)> {
         let path = format!("{}/{PARTITION}/{id}", self.collection);
-        let channel = format!("by-dev-rootcoord-dml_0_{}v0", self.collection);
+        let channel = format!("{CHANNEL}_{}v0", self.collection);
         let info = Message::default().number(1, id).number(2, self.collection).number(3, PARTITION);
         let info = info.bytes(4, channel).number(5, 10).number(6, self.state);
         let mut keys = vec![(format!("datacoord-meta/s/{path}"), info.0)];

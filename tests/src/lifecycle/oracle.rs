@@ -47,8 +47,10 @@ pub(super) struct Oracle {
     write_ids: BTreeMap<Point, u64>,
     /// The newest complete point at its last restore, the hash of the archive's files then, and the result.
     last_probe: Option<(Point, u64, Probe)>,
-    /// The hash of the archive's files, and the number of the source's states, when `status` last ran.
-    pub(super) judged: Option<(u64, usize)>,
+    /// The hash of the archive's files, the number of the source's states, and the machine, when `status` last ran.
+    pub(super) judged: Option<(u64, usize, usize)>,
+    /// The time of the last write to the queue before the last successful `take`.
+    pub(super) taken_write_ms: Option<u64>,
     /// Varies the points that are sampled.
     choice: usize,
 }
@@ -132,6 +134,7 @@ impl World {
         }
         self.oracle.before_loss = None;
         self.oracle.last_probe = None;
+        self.oracle.taken_write_ms = None;
         self.refresh_listing()?;
         match self.oracle.newest_good.take() {
             Some((point, _)) if self.oracle.listing.claim_at(point) == Some(Claim::Complete) => {
@@ -143,8 +146,8 @@ impl World {
 
     /// Runs `list` if the catalog has changed.
     pub(super) fn refresh_listing(&mut self) -> Result<()> {
-        let catalog = self.hash_files(&["catalog", "checkpoint"]);
-        if catalog == self.oracle.listed_catalog || self.newest_record().is_empty() && self.damage.is_empty() {
+        let catalog = self.hash_files(&["catalog", "checkpoint"])?;
+        if catalog == self.oracle.listed_catalog || self.newest_record()?.is_empty() && self.damage.is_empty() {
             return Ok(());
         }
         let outcome = self.shell.run_unrecorded("backup list --config eyrie.yaml -w json")?;
@@ -212,9 +215,9 @@ impl World {
             if self.writer.is_none() {
                 return Ok(());
             }
-            let catalog = self.hash_files(&["catalog"]);
+            let catalog = self.hash_files(&["catalog"])?;
             std::thread::sleep(QUIET);
-            if catalog != self.hash_files(&["catalog"]) && start.elapsed() < limit {
+            if catalog != self.hash_files(&["catalog"])? && start.elapsed() < limit {
                 continue;
             }
 
@@ -317,7 +320,7 @@ impl World {
 
     /// Whether the newest complete point restores. The result is reused while no file has changed.
     fn probe_newest(&mut self, point: Point) -> Result<bool> {
-        let files = self.hash_files(&["full", "tail", "index", "objects", "packs"]);
+        let files = self.hash_files(&["full", "tail", "index", "objects", "packs"])?;
         let is_known = match &self.oracle.last_probe {
             Some((.., Probe::Failed(_))) if self.damage.is_all_seen() => false,
             Some((probed, probed_files, _)) => *probed == point && *probed_files == files,

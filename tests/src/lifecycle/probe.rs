@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context, Result};
 
 use super::listing::Point;
-use super::model::State;
+use super::model::{State, is_modeled};
 use super::snapshot_file::{self, StoreContent};
 use super::violation::{require, violate};
 use super::world::World;
@@ -35,7 +35,11 @@ impl World {
     pub(super) fn probe_complete(&mut self, point: Point) -> Result<Probe> {
         // the keys that `list` names must be enough for the newest point
         let is_newest = self.oracle.listing.newest_if_complete() == Some(point) && self.damage.is_empty();
-        let identities = if is_newest { self.listed_identities() } else { self.identities() };
+        let identities = if is_newest && !self.oracle.listing.has_unknown_recipients {
+            self.listed_identities()
+        } else {
+            self.identities()
+        };
         let probe = self.restore_completely(&format!("{}{identities}", flags_of(point)))?;
 
         if let Probe::Failed(summary) = &probe
@@ -61,7 +65,8 @@ impl World {
 
     /// Restores for Milvus as a user would: without a point, and with only the keys that `list` names.
     pub(super) fn probe_default(&mut self) -> Result<Probe> {
-        let identities = if self.damage.is_without_trace() { self.listed_identities() } else { self.identities() };
+        let has_only_named_keys = self.damage.is_empty() && !self.oracle.listing.has_unknown_recipients;
+        let identities = if has_only_named_keys { self.listed_identities() } else { self.identities() };
         let probe = self.restore_with(&identities, false)?;
         if let Probe::Restored(Restored { wrong_objects, summary, .. }) = &probe {
             require!(wrong_objects.is_empty(), "a restore gives wrong objects", "{wrong_objects:#?}\n{summary}");
@@ -104,7 +109,11 @@ impl World {
         let scratch = self.shell.dir.join("scratch");
         let _ = std::fs::remove_dir_all(&scratch);
         std::fs::create_dir(&scratch)?;
-        let targets = format!("--to etcd-snapshot scratch/keys.db --to-bucket {}/bucket", scratch.display());
+        let mut targets = format!("--to etcd-snapshot scratch/keys.db --to-bucket {}/bucket", scratch.display());
+        // `list` calls a point complete whatever the row log has, and a verbatim restore writes no queue
+        if self.queue.is_some() && !is_verbatim {
+            targets += &format!(" --to-queue rocksmq://{}/queue", scratch.display());
+        }
         let config = if flags.contains("--config") { "" } else { " --config eyrie.yaml" };
         let outcome = self.shell.run_unrecorded(&format!("backup restore{config} -w json {targets}{flags}"))?;
         let report = &outcome.event("done")["done"];
@@ -119,8 +128,7 @@ impl World {
         require!(is_requested, "a restore gives another point", "{summary}");
 
         let mut content = snapshot_file::read(&std::fs::read(scratch.join("keys.db"))?)?;
-        // the model does not know the receipt that an earlier restore has left in the source
-        content.keys.remove("__eyrie/restore-receipt");
+        content.keys.retain(|key, _| is_modeled(key));
         let Some(state) = self.model.find(point.revision, &content.keys, is_verbatim).cloned() else {
             violate!(
                 "a restore gives wrong keys",

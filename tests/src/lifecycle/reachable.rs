@@ -9,9 +9,10 @@ use anyhow::{Context, Result};
 use super::listing::{Claim, Listing, Point};
 use super::probe::{Probe, flags_of};
 use super::steps::{Step, choose};
+use super::storage::Storage;
 use super::violation::require;
 use super::world::{RETENTION, World};
-use crate::files::{files, paths_below};
+use crate::files::files;
 
 /// What an operator might run on a damaged replica.
 const LONE_COMMANDS: [&str; 5] =
@@ -65,10 +66,10 @@ impl World {
         }
         fs::write(dir.join("lone.yaml"), format!("source: {{endpoints: ['{}']}}\n{config}", self.source.endpoint()))?;
 
-        let mut paths = paths_below(&lone.join(FOLDERS[choice % FOLDERS.len()])).unwrap_or_default();
-        paths.sort();
-        let Some(path) = choose(paths, choice / FOLDERS.len()) else { return Ok(()) };
-        self.spoil(&path, &fs::read(&path)?, choice)?;
+        let storage = Storage::Folder(lone);
+        let names = storage.list(FOLDERS[choice % FOLDERS.len()])?.into_keys();
+        let Some(name) = choose(names, choice / FOLDERS.len()) else { return Ok(()) };
+        self.spoil(&storage, &name, &storage.read(&name)?, choice)?;
         let Ok(before) = self.find_reachable(point, " --config lone.yaml")? else { return Ok(()) };
 
         for command in LONE_COMMANDS {

@@ -10,7 +10,7 @@ use tokio::runtime::Runtime;
 use tonic::Request;
 use tonic::transport::{Channel, Endpoint};
 
-use super::model::{Keys, Object};
+use super::model::{Keys, Object, is_modeled};
 use super::program::{Shell, http, poll};
 use crate::binaries::Program;
 use crate::place::Place;
@@ -93,13 +93,13 @@ impl Source {
         Ok(())
     }
 
-    /// The revision and all keys.
+    /// The revision, and the keys that the model knows.
     pub(super) fn read(&self) -> Result<(i64, Keys)> {
         let all = pb::RangeRequest { key: vec![0].into(), range_end: vec![0].into(), ..Default::default() };
         let request = self.request(all)?;
         let response = self.runtime.block_on(self.kv()?.range(request))?.into_inner();
-        let modeled = response.kvs.iter().filter(|pair| pair.key[..] != b"__eyrie/restore-receipt"[..]);
-        let keys = modeled.map(|pair| (String::from_utf8_lossy(&pair.key).into(), pair.value.to_vec()));
+        let keys = response.kvs.iter().map(|pair| (String::from_utf8_lossy(&pair.key).into(), pair.value.to_vec()));
+        let keys = keys.filter(|(key, _): &(String, _)| is_modeled(key));
         Ok((response.header.as_ref().context("a header")?.revision, keys.collect()))
     }
 

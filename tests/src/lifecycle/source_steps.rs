@@ -5,6 +5,7 @@ use anyhow::{Result, ensure};
 use super::listing::{Claim, Point};
 use super::model::State;
 use super::probe::Probe;
+use super::queue::Queue;
 use super::steps::choose;
 use super::violation::require;
 use super::world::World;
@@ -47,7 +48,8 @@ impl World {
 
     /// Puts the store back to that snapshot, with the same IDs and revisions. The bucket stays.
     pub(super) fn set_source_back(&mut self) -> Result<()> {
-        let Some(state) = self.saved_state.clone() else { return Ok(()) };
+        // a queue may no longer have the messages of earlier checkpoints
+        let Some(state) = self.saved_state.clone().filter(|_| self.queue.is_none()) else { return Ok(()) };
         let data_dir = self.new_data_dir();
         let restored = self.shell.run(&format!("utl snapshot restore saved.db --data-dir {data_dir}"))?;
         ensure!(restored.code == 0, "{}", restored.summary);
@@ -78,6 +80,10 @@ impl World {
         }
 
         self.source.kill();
+        let queue_flag = self.queue.as_ref().map_or("", |queue| {
+            queue.close();
+            " --move-queue-aside"
+        });
         let scope = match choice % 3 {
             0 => {
                 self.shell.record("rm -r bucket");
@@ -89,10 +95,12 @@ impl World {
         };
         let data_dir = self.new_data_dir();
         let target = format!("--timeline {} --at {} --data-dir {data_dir}", point.timeline, point.revision);
-        let outcome =
-            self.shell.run(&format!("backup restore --config eyrie.yaml {target} {scope}{}", self.identities()))?;
+        let outcome = self
+            .shell
+            .run(&format!("backup restore --config eyrie.yaml {target} {scope}{queue_flag}{}", self.identities()))?;
         require!(outcome.code == 0, "a complete point cannot be restored in place", "{}", outcome.summary);
         std::fs::create_dir_all(self.shell.dir.join("bucket"))?;
+        self.queue.as_mut().map(Queue::reopen).transpose()?;
 
         let wrong = self.unavailable_objects(&state);
         require!(wrong.is_empty(), "a restore in place leaves wrong objects", "{wrong:?}\n{}", outcome.summary);
@@ -107,6 +115,7 @@ impl World {
         if self.writer.is_some() || self.paused.is_some() {
             self.model.note_unfinished_copies();
         }
+        self.oracle.taken_write_ms = None;
         self.source.start_on(data_dir)?;
 
         let (revision, keys) = self.source.read()?;

@@ -55,6 +55,18 @@ pub(super) enum Action {
     Expire,
     RestoreLatest,
     Drill,
+    OutliveRetention,
+    SaveArchive,
+    RollBackArchive,
+    RebuildCatalog,
+    ChangeMachine,
+    WriteRows,
+    SaveCheckpoint,
+    DamageRows,
+    /// Wherever it stands, the history has a queue from its beginning.
+    UseQueue,
+    /// Wherever it stands, the archive is in MinIO.
+    UseS3,
 }
 
 /// Steps that a history has either often or not at all. With all faults in every history, one would hide the next.
@@ -71,10 +83,14 @@ pub(super) enum Theme {
     Damage,
     Retention,
     LargePacks,
+    Losses,
+    Machines,
+    Queue,
+    S3,
 }
 
 /// Each action with its name, theme and weight.
-const ACTIONS: [(Action, &str, Theme, u64); 42] = [
+const ACTIONS: [(Action, &str, Theme, u64); 52] = [
     (Action::CreateCollection, "create-collection", Theme::Always, 2),
     (Action::DropCollection, "drop-collection", Theme::Always, 1),
     (Action::Insert, "insert", Theme::Always, 8),
@@ -117,6 +133,16 @@ const ACTIONS: [(Action, &str, Theme, u64); 42] = [
     (Action::DamageLoneReplica, "damage-lone-replica", Theme::Damage, 2),
     (Action::AddForeignFile, "add-foreign-file", Theme::Retention, 3),
     (Action::FlushMany, "flush-many", Theme::LargePacks, 3),
+    (Action::OutliveRetention, "outlive-retention", Theme::Retention, 2),
+    (Action::SaveArchive, "save-archive", Theme::Losses, 5),
+    (Action::RollBackArchive, "roll-back-archive", Theme::Losses, 5),
+    (Action::RebuildCatalog, "rebuild-catalog", Theme::Losses, 2),
+    (Action::ChangeMachine, "change-machine", Theme::Machines, 6),
+    (Action::WriteRows, "write-rows", Theme::Queue, 16),
+    (Action::SaveCheckpoint, "save-checkpoint", Theme::Queue, 4),
+    (Action::DamageRows, "damage-rows", Theme::Queue, 2),
+    (Action::UseQueue, "use-queue", Theme::Queue, 0),
+    (Action::UseS3, "use-s3", Theme::S3, 0),
 ];
 
 /// Further weights of actions that every history has.
@@ -124,7 +150,7 @@ const EMPHASES: [(Action, Theme, u64); 3] =
     [(Action::Verify, Theme::Retention, 5), (Action::Expire, Theme::Retention, 7), (Action::Verify, Theme::Damage, 2)];
 
 /// Each theme, with the percentage of histories that have it.
-const THEMES: [(Theme, u64); 10] = [
+const THEMES: [(Theme, u64); 14] = [
     (Theme::Objects, 50),
     (Theme::Source, 40),
     (Theme::Restores, 50),
@@ -135,6 +161,10 @@ const THEMES: [(Theme, u64); 10] = [
     (Theme::Damage, 40),
     (Theme::Retention, 50),
     (Theme::LargePacks, 20),
+    (Theme::Losses, 30),
+    (Theme::Machines, 30),
+    (Theme::Queue, 30),
+    (Theme::S3, 20),
 ];
 
 /// One step. Its text form is `NAME:CHOICE`, with a `+` at the end if it is hurried.
@@ -152,6 +182,7 @@ pub(super) struct Step {
 struct Situation {
     has_archive: bool,
     has_saved_source: bool,
+    has_saved_archive: bool,
     is_running: bool,
     is_paused: bool,
 }
@@ -171,7 +202,9 @@ pub(super) fn generate(seed: u64, len: usize, themes: Option<&[Theme]>) -> Vec<S
         .collect();
 
     let mut situation = Situation::default();
-    let mut steps = Vec::new();
+    let settings = [(Theme::Queue, Action::UseQueue), (Theme::S3, Action::UseS3)];
+    let settings = settings.into_iter().filter(|(theme, _)| themes.contains(theme));
+    let mut steps: Vec<Step> = settings.map(|(_, action)| Step { action, choice: 0, is_hurried: false }).collect();
     while steps.len() < len {
         let action = lots[rng.below(lots.len() as u64) as usize];
         // `take` replaces a running backup, which should last for some steps
@@ -203,9 +236,17 @@ impl Action {
         matches!(self, Take | KillTake | StartTail | StartAgent | ChangeRecipients | Verify | Repair | Expire | Drill)
     }
 
+    /// Whether it describes the installation, and does nothing in its place.
+    pub(super) fn is_setting(self) -> bool {
+        matches!(self, Self::UseQueue | Self::UseS3)
+    }
+
     fn is_write_of_milvus(self) -> bool {
         use Action::*;
-        matches!(self, CreateCollection | Insert | Flush | DeleteRows | CompactSegments | FlushWithoutObject)
+        matches!(
+            self,
+            CreateCollection | Insert | Flush | DeleteRows | CompactSegments | FlushWithoutObject | WriteRows
+        )
     }
 }
 
@@ -219,7 +260,8 @@ impl Situation {
             SetSourceBack => self.has_saved_source,
             Restore | Verify | Repair | Expire | RestoreLatest | Drill => self.has_archive,
             DamageObject | DamageIndex | DamageMetadata | DamageRecord | EmptySource => self.has_archive,
-            DamageLoneReplica | AddForeignFile => self.has_archive,
+            DamageLoneReplica | AddForeignFile | DamageRows | SaveArchive | RebuildCatalog => self.has_archive,
+            RollBackArchive => self.has_saved_archive,
             _ => true,
         }
     }
@@ -230,7 +272,11 @@ impl Situation {
         self.has_saved_source |= action == SaveSource;
         match action {
             StartTail | StartAgent => self.is_running = true,
-            Take | KillTake | Stop | Kill | ChangeRecipients => self.is_running = false,
+            Take | KillTake | Stop | Kill | ChangeRecipients | OutliveRetention | RebuildCatalog => {
+                self.is_running = false
+            }
+            SaveArchive => self.has_saved_archive = true,
+            RollBackArchive => self.has_saved_archive = false,
             Pause => {
                 self.is_running = false;
                 self.is_paused = true;

@@ -4,9 +4,11 @@
 //!    unless `status` reports a large loss at the source.
 //!    If all its answers are yes, that point is the present state of the source, or leads to it.
 //! 2. If that restore gives the present state, `status` says yes, unless the history has a cause for each finding.
-//! 3. `check` and `list` end with the exit codes that follow from the answers of `status`.
+//! 3. That restore has the unflushed writes up to the time that `check` names. A queue is blamed only if it has lost messages.
+//! 4. `check` and `list` end with the exit codes that follow from the answers of `status`. A machine that has never seen the
+//!    archive gets the same answer.
 //!
-//! Only damage that no command has read excuses a failed restore.
+//! Only damage that no command has read excuses a failed restore. In releases without `status`, `check` takes its place.
 
 use std::time::Duration;
 
@@ -14,6 +16,7 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 
 use super::probe::{Probe, Restored};
+use super::program::Outcome;
 use super::violation::{Violation, require, violate};
 use super::world::World;
 
@@ -35,12 +38,22 @@ struct Status {
     summary: String,
 }
 
+impl Status {
+    /// A failed `check` does not say which answer is no.
+    fn of_check(check: &Outcome) -> Self {
+        let is_ok = check.code == 0;
+        let code = if is_ok { 0 } else { 2 };
+        let summary = check.summary.clone();
+        Self { restore: code, milvus: code, is_ok, has_lost_source: false, findings: Vec::new(), summary }
+    }
+}
+
 impl World {
     /// Checks the rule, unless nothing has changed since the last check.
     pub(super) fn check_verdict(&mut self) -> Result<()> {
-        let files = self.hash_files(&["catalog", "checkpoint", "full", "tail", "index", "objects", "packs"]);
-        let situation = Some((files, self.model.count_states()));
-        if !self.features.has_status || self.oracle.listing.ranges.is_empty() || self.oracle.judged == situation {
+        let files = self.hash_files(&["catalog", "checkpoint", "full", "tail", "index", "objects", "packs", "rows"])?;
+        let situation = Some((files, self.model.count_states(), self.machine));
+        if self.oracle.listing.ranges.is_empty() || self.oracle.judged == situation {
             return Ok(());
         }
         self.oracle.judged = situation;
@@ -56,12 +69,16 @@ impl World {
     }
 
     fn compare_verdict_with_restore(&mut self) -> Result<()> {
-        // A restore may record the damage that it meets, so it comes first.
+        // A running backup adds writes, so the promise comes before the restore.
+        let promised_ms = self.read_promised_rows()?;
+        // A restore may record the damage that it meets, so it comes before `status`.
         let probe = self.probe_default()?;
         self.refresh_listing()?;
-        let status = self.read_status()?;
+        let check = self.run_check()?;
+        let status = if self.features.has_status { self.read_status()? } else { Status::of_check(&check) };
+        self.check_blame_on_queue(&check)?;
         match &probe {
-            Probe::Restored(restored) => self.check_verdict_on(restored, &status)?,
+            Probe::Restored(restored) => self.check_verdict_on(restored, &status, promised_ms)?,
             Probe::Failed(summary) => require!(
                 status.restore != 0 || self.is_after_loss(&status) || !self.damage.is_all_seen(),
                 "status says yes, but the default restore fails",
@@ -70,10 +87,10 @@ impl World {
                 self.oracle.listing
             ),
         }
-        self.check_other_judges(&status)
+        if self.features.has_status { self.check_other_judges(&status, &check) } else { Ok(()) }
     }
 
-    fn check_verdict_on(&self, restored: &Restored, status: &Status) -> Result<()> {
+    fn check_verdict_on(&self, restored: &Restored, status: &Status, promised_ms: Option<u64>) -> Result<()> {
         let present = self.model.current();
         let report = format!("{}{}{}", restored.summary, status.summary, self.oracle.listing);
         if status.restore == 0 && self.damage.is_all_seen() {
@@ -92,7 +109,33 @@ impl World {
         {
             violate!("status says no, but the default restore gives the present", "{code}\n{report}");
         }
+
+        let is_trusted = status.restore == 0 && self.damage.is_all_seen();
+        if is_trusted && status.is_ok && is_present {
+            let taken_ms = self.oracle.taken_write_ms;
+            require!(promised_ms >= taken_ms, "take leaves out a write", "{promised_ms:?} < {taken_ms:?}\n{report}");
+        }
+        self.check_restored_writes(is_present && is_trusted, promised_ms, &report)
+    }
+
+    /// The time up to which `check` says that the archive has all writes.
+    fn read_promised_rows(&self) -> Result<Option<u64>> {
+        if self.queue.is_none() {
+            return Ok(None);
+        }
+        Ok(read_json(&self.run_check()?)["rows_until_ms"].as_u64())
+    }
+
+    /// Damage of the archive is never a statement about Milvus.
+    fn check_blame_on_queue(&self, check: &Outcome) -> Result<()> {
+        let is_blamed = !read_json(check)["queue_loss"].is_null();
+        let has_lost_messages = self.queue.as_ref().is_some_and(|queue| queue.has_lost_messages);
+        require!(!is_blamed || has_lost_messages, "an intact queue is said to have lost messages", "{}", check.summary);
         Ok(())
+    }
+
+    fn run_check(&self) -> Result<Outcome> {
+        self.shell.run_unrecorded(&format!("backup check --config eyrie.yaml {ANY_AGE} -w json"))
     }
 
     /// Whether `status` rightly says that the source has lost its data. A restore then goes back, or asks for a point.
@@ -109,14 +152,17 @@ impl World {
             // a restore rebuilds the index, and goes around a damaged snapshot
             "files_damaged" => !self.damage.is_empty(),
             "newest_incomplete" | "never_backed_up" => self.damage.affects_catalog_or_index(),
+            "key_unknown" => self.damage.has_rebuilt_catalog,
+            "queue_not_archived" => {
+                self.damage.has_lost_rows || self.queue.as_ref().is_some_and(|queue| queue.has_lost_messages)
+            }
             _ => false,
         }
     }
 
-    fn check_other_judges(&mut self, status: &Status) -> Result<()> {
+    fn check_other_judges(&mut self, status: &Status, check: &Outcome) -> Result<()> {
         // no is worse than unknown
         let expected = if status.restore == 1 || status.milvus == 1 { 1 } else { status.restore.max(status.milvus) };
-        let check = self.shell.run_unrecorded(&format!("backup check --config eyrie.yaml {ANY_AGE}"))?;
         let is_refused = check.code == 2 && expected != 0;
         require!(
             check.code == expected || is_refused,
@@ -128,11 +174,23 @@ impl World {
 
         // each looks up its own sample of the files
         if self.damage.is_all_seen() {
-            let list = self.shell.run_unrecorded("backup list --config eyrie.yaml")?;
+            // only a machine that has seen the lost records can miss them
+            let is_elsewhere = !self.damage.has_lost_record && self.model.count_states().is_multiple_of(2);
+            let config = if is_elsewhere { self.write_config_of_new_machine()? } else { "eyrie.yaml" };
+            let list = self.shell.run_unrecorded(&format!("backup list --config {config}"))?;
             let is_same = (list.code == 0) == (status.restore == 0);
             require!(is_same, "list differs from status", "{}{}", list.summary, status.summary);
         }
         Ok(())
+    }
+
+    /// Returns the name of the file.
+    fn write_config_of_new_machine(&self) -> Result<&'static str> {
+        let dir = &self.shell.dir;
+        let _ = std::fs::remove_dir_all(dir.join("new-state"));
+        let config = std::fs::read_to_string(dir.join("eyrie.yaml"))?;
+        std::fs::write(dir.join("new.yaml"), config.replace(&format!("/state{}\n", self.machine), "/new-state\n"))?;
+        Ok("new.yaml")
     }
 
     fn read_status(&self) -> Result<Status> {
@@ -163,4 +221,9 @@ impl World {
             summary: format!("`eyrie status` says {}: {:#}\n", status["answers"], status["findings"]),
         })
     }
+}
+
+/// Null if the command has printed no JSON.
+fn read_json(outcome: &Outcome) -> Value {
+    serde_json::from_str(&outcome.stdout).unwrap_or_default()
 }

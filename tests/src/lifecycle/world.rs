@@ -1,12 +1,12 @@
 //! One installation: a store, a bucket, an archive and its writers, with what the test knows about them.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::path::PathBuf;
 use std::rc::Rc;
 
 use anyhow::Result;
 use rustix::process::Signal;
 
+use super::archive_losses::SavedArchive;
 use super::archive_steps::{Damage, FileKind};
 use super::backup_steps::{SEGMENT_AGES_MS, Writer};
 use super::listing::{Listing, Point};
@@ -14,13 +14,18 @@ use super::milvus_steps::Upload;
 use super::model::{Model, State};
 use super::oracle::Oracle;
 use super::program::{CONSOLE_TOKEN, Shell};
+use super::queue::Queue;
 use super::source::{PASSWORD, Source};
 use super::steps::{Action, Step};
+use super::storage::Storage;
 use crate::ports;
 
 /// The policy that deletes the most.
 pub(super) const RETENTION: &str =
     "retention: { fulls: [{ every: 1s, keep: 2s }], keep-last: 1, tail: 1m, min-age: 1s, superseded: 1s }";
+
+/// S3 refuses the requests of a machine whose clock is off by fifteen minutes.
+const S3_CLOCK_OFFSET_MAX_SECS: i64 = 800;
 
 /// The ports of one history at a time.
 pub(super) struct Ports {
@@ -40,6 +45,7 @@ pub(super) struct AgentPorts {
 #[derive(Clone, Copy)]
 pub(super) struct Features {
     pub(super) has_status: bool,
+    pub(super) has_rebuild: bool,
     pub(super) has_allow_unencrypted: bool,
     pub(super) has_bucket_job: bool,
     pub(super) has_holds_and_replicas: bool,
@@ -50,6 +56,11 @@ pub(super) struct World {
     pub(super) writer: Option<Writer>,
     pub(super) paused: Option<Writer>,
     pub(super) source: Source,
+    pub(super) queue: Option<Queue>,
+    pub(super) storage: Storage,
+    pub(super) saved_archive: Option<SavedArchive>,
+    /// Which of two machines runs the commands: each has its own state directory.
+    pub(super) machine: usize,
     pub(super) shell: Rc<Shell>,
     pub(super) ports: Rc<Ports>,
     pub(super) features: Features,
@@ -81,7 +92,7 @@ pub(super) struct World {
     /// The lines with which copies have reported damaged files of the archive.
     pub(super) copied_damage: std::collections::BTreeSet<String>,
     /// The files of others among those of the archive.
-    pub(super) foreign_files: Vec<PathBuf>,
+    pub(super) foreign_files: Vec<String>,
 }
 
 impl Ports {
@@ -94,11 +105,21 @@ impl Ports {
 
 impl World {
     /// Starts an empty store. Milvus and the backup begin with their first steps.
-    pub(super) fn start(shell: Rc<Shell>, ports: Rc<Ports>, features: Features) -> Result<Self> {
+    pub(super) fn start(
+        shell: Rc<Shell>,
+        ports: Rc<Ports>,
+        features: Features,
+        storage: Storage,
+        has_queue: bool,
+    ) -> Result<Self> {
         let mut world = Self {
             writer: None,
             paused: None,
             source: Source::new(shell.clone(), ports.client, ports.peer)?,
+            queue: has_queue.then(|| Queue::start(&shell.dir.join("queue"))).transpose()?,
+            storage,
+            saved_archive: None,
+            machine: 0,
             agent_ports: ports.agents[0],
             shell,
             ports,
@@ -156,6 +177,8 @@ impl World {
             Action::ShortenObject => self.shorten_object(choice),
             Action::RewriteObject => self.rewrite_object(choice),
             Action::ReturnObjects => self.return_objects(),
+            Action::WriteRows => self.write_rows(choice),
+            Action::SaveCheckpoint => self.save_checkpoint(choice),
 
             Action::CompactEtcd => self.compact_etcd(),
             Action::SourceOutage => self.interrupt_source(),
@@ -187,6 +210,13 @@ impl World {
             Action::Expire => self.expire(choice),
             Action::RestoreLatest => self.restore_latest(),
             Action::Drill => self.drill(choice),
+            Action::DamageRows => self.damage_file(FileKind::Rows, choice),
+            Action::OutliveRetention => self.outlive_retention(choice),
+            Action::SaveArchive => self.save_archive(),
+            Action::RollBackArchive => self.roll_back_archive(),
+            Action::RebuildCatalog => self.rebuild_catalog(choice),
+            Action::ChangeMachine => self.change_machine(),
+            Action::UseQueue | Action::UseS3 => Ok(()),
         }
     }
 
@@ -200,11 +230,15 @@ impl World {
         let bucket_job = if self.features.has_bucket_job { ", bucket: never" } else { "" };
         let format = if self.has_format_1 { ", format: 1" } else { "" };
         let packs = if self.makes_packs { ", pack-from: 1" } else { "" };
+        let queue = self.queue.as_ref().map(|_| format!(", queue: {{ type: rocksmq, path: {dir}/queue }}"));
+        let queue = queue.unwrap_or_default();
+        let archive = self.storage.settings();
+        let machine = self.machine;
         let mut text = format!(
             "source: {{ endpoints: [\"{endpoint}\"], user: root, password: !file {dir}/password }}
-milvus: {{ bucket: {dir}/bucket{packs} }}
-archive: {{ url: {dir}/archive{format} }}
-state: {dir}/state
+milvus: {{ bucket: {dir}/bucket{packs}{queue} }}
+archive: {{ {archive}{format} }}
+state: {dir}/state{machine}
 tail: {{ segment-age-ms: {segment_age_ms} }}
 {RETENTION}
 agent: {{ listen: \"127.0.0.1:{agent}\", healthy-lag-secs: 10, notify: [{{ command: [sh, -c, \"echo >> notices\"] }}],
@@ -242,34 +276,42 @@ console: {{ listen: \"127.0.0.1:{console}\", admin-token: !file {dir}/token }}
         self.writer.is_none() || self.can_be_archived()
     }
 
-    /// The files below a folder of the archive, sorted, without unfinished uploads and those of others.
-    pub(super) fn archive_files(&self, folder: &str) -> Vec<PathBuf> {
-        let mut files = Vec::new();
-        let mut folders = vec![self.shell.dir.join("archive").join(folder)];
-        while let Some(folder) = folders.pop() {
-            let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
-            for entry in entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.')) {
-                let is_folder = entry.file_type().is_ok_and(|kind| kind.is_dir());
-                if is_folder { &mut folders } else { &mut files }.push(entry.path());
-            }
-        }
-        files.retain(|file| !self.foreign_files.contains(file));
-        files.sort();
-        files
+    /// Whether the clock may go forward by so much.
+    pub(super) fn can_advance_clock(&self, secs: i64) -> bool {
+        matches!(self.storage, Storage::Folder(_)) || self.clock_offset_secs + secs <= S3_CLOCK_OFFSET_MAX_SECS
+    }
+
+    /// Changes the clock of the backup, and of Milvus's messages.
+    pub(super) fn advance_clock(&mut self, secs: i64) -> Result<()> {
+        self.clock_offset_secs += secs;
+        self.shell.set_clock(self.clock_offset_secs)?;
+        let Some(queue) = &self.queue else { return Ok(()) };
+        queue.set_clock(self.clock_offset_secs);
+        queue.tick().map(drop)
+    }
+
+    /// The names of the files below a folder of the archive, sorted, without those of others.
+    pub(super) fn archive_files(&self, folder: &str) -> Result<Vec<String>> {
+        Ok(self.storage.list(folder)?.into_keys().filter(|name| !self.foreign_files.contains(name)).collect())
     }
 
     /// A hash that changes with any file in these folders of the archive.
-    pub(super) fn hash_files(&self, folders: &[&str]) -> u64 {
+    pub(super) fn hash_files(&self, folders: &[&str]) -> Result<u64> {
         let mut hasher = DefaultHasher::new();
-        for path in folders.iter().flat_map(|folder| self.archive_files(folder)) {
-            path.metadata().ok().map(|file| (file.len(), file.modified().ok())).hash(&mut hasher);
-            path.hash(&mut hasher);
+        for folder in folders {
+            self.storage.list(folder)?.hash(&mut hasher);
         }
-        hasher.finish()
+        Ok(hasher.finish())
+    }
+
+    /// The texts of the catalog's records, newest first.
+    pub(super) fn read_records(&self) -> Result<impl Iterator<Item = String>> {
+        let contents = self.archive_files("catalog")?.into_iter().rev().map(|name| self.storage.read(&name));
+        Ok(contents.map(|content| String::from_utf8_lossy(&content.unwrap_or_default()).into_owned()))
     }
 
     /// The text of the newest catalog record; empty if there is none.
-    pub(super) fn newest_record(&self) -> String {
-        self.archive_files("catalog").pop().and_then(|path| std::fs::read_to_string(path).ok()).unwrap_or_default()
+    pub(super) fn newest_record(&self) -> Result<String> {
+        Ok(self.read_records()?.next().unwrap_or_default())
     }
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use eyrie_test_support::{phrase, says};
 use eyrie_tests::binaries::source_dir;
+use eyrie_tests::clock::now_ms;
 use eyrie_tests::load::Rng;
 use eyrie_tests::milvus::{Milvus, Storage, has_woodpecker, is_cluster};
 use eyrie_tests::minio::{self, Minio};
@@ -18,8 +19,6 @@ use eyrie_tests::place::Place;
 use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine};
 use serde::Deserialize;
 use serde_json::Value;
-
-use super::small_queue::now_ms;
 
 const BUCKET: &str = "a-bucket";
 /// 99 % of the rows are archived within this time.

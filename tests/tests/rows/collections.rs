@@ -5,12 +5,13 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use eyrie_test_support::{assert_says, phrase, says};
 use eyrie_tests::binaries::source_dir;
+use eyrie_tests::clock::now_ms;
 use eyrie_tests::peers;
 use eyrie_tests::small_milvus::{self, Message};
 use serde_json::{Value, json};
 
 use super::scenes::row_files;
-use super::small_queue::{SmallQueue, now_ms};
+use super::small_queue::SmallQueue;
 
 const INSERT: u64 = 400;
 const DELETE: u64 = 401;

@@ -10,14 +10,13 @@ use anyhow::{Context, Result, ensure};
 use eyrie_test_support::{assert_says, says};
 use eyrie_tests::binaries::source_dir;
 use eyrie_tests::broker::{BrokerSetup, CHANNEL_VARIABLES, Product, RunningBroker};
+use eyrie_tests::clock::now_ms;
 use eyrie_tests::load::Rng;
 use eyrie_tests::milvus::{Milvus, Storage, queue_setting};
 use eyrie_tests::peers;
 use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine, Process};
 use serde::Deserialize;
 use serde_json::Value;
-
-use super::small_queue::now_ms;
 
 const ADDRESS: &str = "127.0.0.1:19530";
 /// In the long form, which runs alone, every operation that was acknowledged this long before the end is restored.

@@ -6,11 +6,10 @@ use anyhow::{Context, Result, ensure};
 use eyrie_test_support::assert_says;
 use eyrie_tests::binaries::source_dir;
 use eyrie_tests::broker::{BrokerSetup, RunningBroker};
+use eyrie_tests::clock::now_ms;
 use eyrie_tests::milvus::{Milvus, SESSION_TTL_SECS, Storage, has_woodpecker, queue_setting};
 use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine, list_advice};
 use serde_json::Value;
-
-use super::small_queue::now_ms;
 
 const PROXY_PORT: u16 = 2479;
 /// Milvus flushes rows of this age. Those of a replay are older, as they are after an outage of ten minutes by default.

@@ -4,13 +4,14 @@ use std::fs;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use eyrie_tests::clock::now_ms;
 use eyrie_tests::distance::Relay;
 use eyrie_tests::files::paths_below;
 use eyrie_tests::object_servers::Product;
 use eyrie_tests::place::wait_until;
 use serde_json::Value;
 
-use super::small_queue::{SmallQueue, now_ms};
+use super::small_queue::SmallQueue;
 use crate::heavy::foreign_stores::start_server;
 
 const ROUND_TRIPS_MAX: u64 = 40;

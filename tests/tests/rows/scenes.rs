@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use eyrie_test_support::{assert_says, phrase, says};
+use eyrie_tests::clock::now_ms;
 use serde_json::Value;
 
-use super::small_queue::{SmallQueue, now_ms};
+use super::small_queue::SmallQueue;
 
 #[test]
 fn a_restore_has_the_writes_up_to_its_time_and_no_later_ones() -> Result<()> {

@@ -1,23 +1,15 @@
 //! A small Milvus 2.3 whose rocksmq is written by the real RocksDB, message by message.
 
-use std::fmt::Write as _;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::path::Path;
-use std::process::{Child, ChildStdout, Command, Stdio};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::io::Read;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use eyrie_tests::binaries::source_dir;
-use eyrie_tests::peers;
+use eyrie_tests::clock::now_ms;
+use eyrie_tests::rocksmq::{DELETE, INSERT, RocksDb, TICK};
 use eyrie_tests::small_milvus::{FLUSHED, Message, Outcome, SmallMilvus, collection};
 
 const CHANNEL: &str = "by-dev-rootcoord-dml_0";
-const INSERT: u64 = 400;
-const DELETE: u64 = 401;
-const TICK: u64 = 1200;
 const LEVEL_0: u64 = 1;
-/// The beginning of a message of the streaming service, in hex. Here, only the tick that ends a rebuilt queue is one.
-const STREAMING_PREFIX: &str = "fffefdfc";
 
 pub(super) struct SmallQueue {
     pub(super) milvus: SmallMilvus,
@@ -28,11 +20,6 @@ pub(super) struct SmallQueue {
     pub(super) age_ms: u64,
     /// Whether only the counter of their time advances, as in a Milvus without its store.
     pub(super) is_clock_stopped: bool,
-}
-
-struct RocksDb {
-    child: Child,
-    answers: BufReader<ChildStdout>,
 }
 
 impl SmallQueue {
@@ -93,9 +80,7 @@ impl SmallQueue {
         self.last = now_ms()? << 18;
         let base = Message::default().number(1, INSERT).number(3, self.last);
         let request = Message::default().bytes(1, base.0).number(7, 11).number(8, 12).number(9, 13).number(14, rows);
-        self.database
-            .ask(&format!("set by-dev-rootcoord-dml_1/{} {}", self.last_id(), encode_hex(&request.0)))
-            .map(drop)
+        self.database.append("by-dev-rootcoord-dml_1", self.last_id(), &request.0).map(drop)
     }
 
     pub(super) fn delete(&mut self, rows: u64) -> Result<String> {
@@ -121,16 +106,13 @@ impl SmallQueue {
 
     fn append_late(&mut self, kind: u64, add_fields: impl FnOnce(Message) -> Message) -> Result<String> {
         let base = Message::default().number(1, kind).number(3, self.last - (1 << 18));
-        let payload = encode_hex(&add_fields(Message::default().bytes(1, base.0)).0);
-        self.database.ask(&format!("set {CHANNEL}/{} {payload}", self.last_id() + 1))?;
-        Ok(payload)
+        self.database.append(CHANNEL, self.last_id() + 1, &add_fields(Message::default().bytes(1, base.0)).0)
     }
 
     /// Writes a newer time tick with the ID of the last message, as an emptied Kafka may.
     pub(super) fn reuse_last_id(&mut self) -> Result<()> {
         let base = Message::default().number(1, TICK).number(3, self.last + (1 << 18));
-        let payload = encode_hex(&Message::default().bytes(1, base.0).0);
-        self.database.ask(&format!("set {CHANNEL}/{} {payload}", self.last_id())).map(drop)
+        self.database.append(CHANNEL, self.last_id(), &Message::default().bytes(1, base.0).0).map(drop)
     }
 
     /// Puts a second collection of the channel, with its checkpoint at a new tick.
@@ -261,67 +243,18 @@ impl SmallQueue {
 
     /// The inserts and deletes that the real RocksDB finds in a rebuilt queue.
     pub(super) fn read_writes(&self, folder: &str) -> Result<Vec<String>> {
-        let printed = RocksDb::open(&self.milvus.path(folder))?.ask(&format!("values {CHANNEL}/"))?;
-        let tick = encode_hex(&Message::default().number(1, TICK).0);
-        let payloads: Vec<String> = serde_json::from_str(&printed)?;
-        let is_tick = |payload: &String| payload[4..].starts_with(&tick) || payload.starts_with(STREAMING_PREFIX);
-        Ok(payloads.into_iter().filter(|payload| !is_tick(payload)).collect())
+        RocksDb::open(&self.milvus.path(folder))?.read_writes(CHANNEL)
     }
 
     pub(super) fn append(&mut self, kind: u64, add_fields: impl FnOnce(Message) -> Message) -> Result<String> {
         std::thread::sleep(Duration::from_millis(3));
         self.last = if self.is_clock_stopped { self.last + 10 } else { (now_ms()? - self.age_ms) << 18 };
         let base = Message::default().number(1, kind).number(3, self.last);
-        let payload = encode_hex(&add_fields(Message::default().bytes(1, base.0)).0);
-        self.database.ask(&format!("set {CHANNEL}/{} {payload}", self.last_id()))?;
-        Ok(payload)
+        self.database.append(CHANNEL, self.last_id(), &add_fields(Message::default().bytes(1, base.0)).0)
     }
 
     /// Rocksmq takes its IDs from the same clock, a little later.
     fn last_id(&self) -> u64 {
         self.last + 7
     }
-}
-
-impl RocksDb {
-    fn open(folder: &Path) -> Result<Self> {
-        let library = peers::milvus()?.join("dist/bin/librocksdb.so.6");
-        let mut python = Command::new("python3");
-        python.arg("-B").arg(source_dir().join("python/rocksdb_shell.py")).arg(&library).arg(folder);
-        python.env("LD_LIBRARY_PATH", library.parent().context("its folder")?);
-        let mut child = python.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-
-        let mut database = Self { answers: BufReader::new(child.stdout.take().context("its output")?), child };
-        database.read_answer()?;
-        Ok(database)
-    }
-
-    fn ask(&mut self, command: &str) -> Result<String> {
-        writeln!(self.child.stdin.as_ref().context("its input")?, "{command}")?;
-        self.read_answer()
-    }
-
-    fn read_answer(&mut self) -> Result<String> {
-        let mut line = String::new();
-        ensure!(self.answers.read_line(&mut line)? > 0, "RocksDB has ended");
-        Ok(line)
-    }
-}
-
-impl Drop for RocksDb {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-pub(super) fn now_ms() -> Result<u64> {
-    Ok(u64::try_from(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis())?)
-}
-
-fn encode_hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
 }

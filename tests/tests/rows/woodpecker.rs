@@ -4,12 +4,12 @@ use anyhow::{Context, Result, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use eyrie_test_support::assert_says;
+use eyrie_tests::clock::now_ms;
 use eyrie_tests::minio::Minio;
 use eyrie_tests::runbook::{DATA_DIR, Machine, list_advice};
 use eyrie_tests::small_milvus::{self, Message};
 use serde_json::{Value, json};
 
-use super::small_queue::now_ms;
 use super::woodpecker_peer::WoodpeckerPeer;
 
 const CHANNEL: &str = "by-dev-rootcoord-dml_0";
