@@ -94,3 +94,7 @@ pub(crate) const GRANTS_WATCH_PAUSE: Duration = Duration::from_secs(10);
 pub(crate) const GRANTS_KNOWN_FOR_MS: u64 = 600_000;
 /// While the grants stay the same, the collections that they name are read again after this time.
 pub(crate) const GRANTS_NAMES_AGE_MAX: Duration = Duration::from_secs(25);
+
+/// How far apart the times are that a backup records after its store is lost: the change log and the row log each end
+/// with their own last contact, and each is recorded every few seconds.
+pub(crate) const RECOVERY_LAST_RECORDS_MS: u64 = 6000;

@@ -13,7 +13,7 @@ use eyrie_repository::archive::catalog::is_dead;
 use eyrie_repository::config::Config;
 use eyrie_repository::limits::WRITER_QUIET;
 use eyrie_repository::{Archive, Error, Result, When};
-use eyrie_restore::whole::{MetadataTarget, OldQueueUse, Request};
+use eyrie_restore::whole::{MetadataTarget, ObjectMode, OldQueueUse, QueueTarget, Request};
 use eyrie_text::{advice, command, command_name};
 use futures::future::join_all;
 use tokio::net::{TcpStream, UnixStream};
@@ -21,7 +21,7 @@ use tokio::net::{TcpStream, UnixStream};
 use super::data_dir::has_store;
 use super::live::{ArchiveState, LiveStore};
 use super::worker::invalid;
-use crate::limits::{RECOVERY_CLOCK_WAIT, RECOVERY_POLL, RECOVERY_SILENCE_LIMIT};
+use crate::limits::{RECOVERY_CLOCK_WAIT, RECOVERY_LAST_RECORDS_MS, RECOVERY_POLL, RECOVERY_SILENCE_LIMIT};
 
 /// The refusal of a restore beside a running Milvus, if it waits for the plan. After a mistaken drop, the plan has better
 /// advice than to stop Milvus.
@@ -94,8 +94,21 @@ pub async fn check_store_is_reached_or_lost(
 
     let (Some(why), false) = (failure, is_rollback) else { return Ok(pending) };
     signs.check_no_listener(&why, "that etcd, then run this command again with --at latest")?;
-    SignsOfLife { data_dir: find_data_dir(&state, archive).await, ..signs }.check_no_data(&why)?;
+    let signs = SignsOfLife { data_dir: find_data_dir(&state, archive).await, ..signs };
+    match signs.check_no_data(&why) {
+        Err(doubt) if !may_change_existing_data(request) => reporter.warn(doubt.cause()),
+        checked => checked?,
+    }
     Ok(pending)
+}
+
+/// Whether a restore may replace objects in Milvus's bucket, or write to its queue.
+fn may_change_existing_data(request: &Request) -> bool {
+    let writes_queue = request.changes.as_ref().is_some_and(|changes| {
+        let has_queue = matches!(changes.queue, QueueTarget::Configured(_) | QueueTarget::Named(_));
+        has_queue && matches!(changes.queue_use, OldQueueUse::Automatic | OldQueueUse::MoveAside)
+    });
+    writes_queue || matches!(&request.objects, ObjectMode::Restore(to) if to.into_existing)
 }
 
 /// The data directory that the archive describes, if this machine has a store in it.
@@ -129,6 +142,7 @@ pub(super) async fn find_follower(
 ) -> Result<Option<String>> {
     let began_ms = UnixMillis::now();
     let (mut known_ms, mut changed_at) = (state.reading.catalog.current().seen.map(|seen| seen.at_ms), None);
+    let mut first_new_ms = None;
     let mut is_announced = false;
     let (archive, mut reading) = (Archive::open(config, &Identities::default())?, state.reading.clone());
     loop {
@@ -138,8 +152,9 @@ pub(super) async fn find_follower(
         let catalog = &reading.catalog;
         let Some(seen_ms) = find_last_contact(catalog, state) else { return Ok(None) };
         if Some(seen_ms) != known_ms {
-            // One record with an earlier time may have the last changes of a lost store. With a second, the clocks differ.
-            if seen_ms > began_ms || changed_at.is_some() {
+            // Several records may have the last moments of a lost store. If earlier times keep advancing, the clocks differ.
+            let first_ms = *first_new_ms.get_or_insert(seen_ms);
+            if seen_ms > began_ms || seen_ms.since(first_ms) > RECOVERY_LAST_RECORDS_MS {
                 return Ok(Some(catalog.writer().to_string()));
             }
             (known_ms, changed_at) = (Some(seen_ms), Some(UnixMillis::now()));
