@@ -48,7 +48,7 @@ fn followed(source: &Program) -> Result<()> {
     let revision = store.revision()?;
     tail.wait("recoverable", |news| news["revision"].as_i64() >= Some(revision))?;
     // a second writer is sent away while the first lives
-    let second = eyrie.run(&[&["take"], &to[..], &from].concat());
+    let second = eyrie.run(&[&["tail"], &to[..], &from].concat());
     let why = second.err().map(|error| error.to_string()).unwrap_or_default();
     assert_says!(why, "has_another_writer");
     tail.stop()?;

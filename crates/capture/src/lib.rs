@@ -14,6 +14,7 @@
 //! Each line uses only those below it:
 //!
 //! ```text
+//! take                                         one backup, also beside a running one
 //! flush                                        makes Milvus flush
 //! tail  snapshot  shard  rows  write_checks    the running backup
 //! maintenance                                  verification, repair, retention, replicas
@@ -29,6 +30,7 @@ mod rows;
 mod shard;
 pub mod snapshot;
 pub mod tail;
+pub mod take;
 #[doc(hidden)]
 pub mod watch;
 mod write_checks;

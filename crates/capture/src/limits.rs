@@ -264,3 +264,8 @@ pub(crate) const REVISIONS_BEHIND_MAX: usize = 100_000;
 
 /// Records that a verification holds in memory. It always reads the newest of them: four checkpoints' worth.
 pub(crate) const RECORDS_AT_ONCE: usize = 2048;
+
+/// Pause between two readings of the catalog while `take` waits for a running backup.
+pub(crate) const CATCH_UP_POLL: Duration = Duration::from_millis(250);
+/// Interval at which `take` then asks for a new mark of the row log: beside an idle Milvus, a backup records only two a minute.
+pub(crate) const CATCH_UP_RENEWAL_EVERY: Duration = Duration::from_secs(4);

@@ -69,7 +69,7 @@ pub(crate) const REMAINS_LISTED_MAX: usize = 1000;
 /// `PROGRESS_RECORD_EVERY`.
 pub const WRITER_QUIET: Duration = Duration::from_secs(60);
 /// A larger clock difference between two machines is reported.
-pub(crate) const CLOCKS_APART_SECS: i64 = 5;
+pub const CLOCKS_APART_SECS: i64 = 5;
 
 /// Block size for reading files to upload.
 pub const PACK_BLOCK_LEN: usize = 256 * 1024;

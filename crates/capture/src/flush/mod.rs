@@ -19,6 +19,7 @@ pub use self::client::FlushClient;
 pub use self::failure::{Failure, FailureKind, Trouble};
 pub(crate) use self::schedule::CallKind;
 pub use self::schedule::{Call, FlushSchedule, Outcome};
+pub(crate) use self::take::flush_beside_backup;
 pub use self::take::{FlushProblem, FlushReport, take};
 
 /// Identifies a collection. A restored copy under another root path has the same ID.

@@ -6,7 +6,7 @@ use async_recursion::async_recursion as boxed;
 use eyrie_archive::{Completeness, Revision, TimelineId, Verdict};
 use eyrie_repository::Result;
 use eyrie_repository::archive::catalog::OpenOptions;
-use eyrie_repository::config::invalid;
+use eyrie_repository::config::{Config, invalid};
 use eyrie_repository::progress::Reporter;
 use eyrie_repository::wording::plural;
 use futures::future::{BoxFuture, join_all};
@@ -40,6 +40,14 @@ pub struct FlushProblem {
     pub next: String,
 }
 
+/// A flush whose result may not be archived yet.
+#[derive(Debug)]
+pub(crate) struct Flushed {
+    report: FlushReport,
+    /// `None` if the backup has ended before the flush.
+    outcome: Option<Result<Proof, Trouble>>,
+}
+
 /// The revision whose checkpoints show that all earlier writes are in Milvus's bucket.
 type Proof = (TimelineId, Revision);
 
@@ -53,17 +61,15 @@ pub async fn take(
     options: &OpenOptions,
     mut stop: BoxFuture<'static, ()>,
 ) -> Result<(RunSummary, FlushReport)> {
-    let Some(section) = backup.config.milvus.as_ref().filter(|section| section.address.is_some()) else {
-        return Err(invalid("--flush needs Milvus's bucket and address")
-            .advise("set `milvus.bucket` and `milvus.address`, or pass --bucket ADDRESS --milvus-address HOST:PORT"));
-    };
-    let client = FlushClient::new(section);
+    let client = create_client(&backup.config)?;
     let (tail, mut commands) = commands::channel();
 
     let mut report = FlushReport::default();
     let mut outcome = None;
     let flush = async {
-        outcome = Some(flush_all(&client, tail, &backup.reporter, &mut report).await);
+        // the run lasts until `tail` is dropped
+        let read = async move || Ok(next_writes(&tail).await);
+        outcome = flush_all(&client, read, &backup.reporter, &mut report).await.ok();
         std::future::pending().await
     };
     let done = tokio::select! {
@@ -71,18 +77,45 @@ pub async fn take(
         done = flush => done,
     };
 
-    report.problem = problem(outcome, done.verdict.as_ref());
+    let report = Flushed { report, outcome }.conclude(done.verdict.as_ref());
     Ok((done, report))
 }
 
-/// The run lasts until `tail` is dropped.
+/// Flushes, and leaves it to a running backup to archive the result. `timeline` is the archive's current one.
+///
+/// # Errors
+/// `milvus.address` is not set, or the source cannot be read.
+#[boxed(?Send)]
+pub(crate) async fn flush_beside_backup(config: &Config, timeline: TimelineId, reporter: &Reporter) -> Result<Flushed> {
+    let mut report = FlushReport::default();
+    let read = async || CollectionWrites::read(config, timeline).await;
+    let outcome = flush_all(&create_client(config)?, read, reporter, &mut report).await?;
+    Ok(Flushed { report, outcome: Some(outcome) })
+}
+
+impl Flushed {
+    /// The report, given the verdict on the newest revision that the archive has.
+    pub(crate) fn conclude(self, archived: Option<&Verdict>) -> FlushReport {
+        FlushReport { problem: problem(self.outcome, archived), ..self.report }
+    }
+}
+
+fn create_client(config: &Config) -> Result<FlushClient> {
+    let Some(section) = config.milvus.as_ref().filter(|section| section.address.is_some()) else {
+        return Err(invalid("--flush needs Milvus's bucket and address")
+            .advise("set `milvus.bucket` and `milvus.address`, or pass --bucket ADDRESS --milvus-address HOST:PORT"));
+    };
+    Ok(FlushClient::new(section))
+}
+
+/// The outer error is that of `read`, which returns the present state of the collections.
 async fn flush_all(
     client: &FlushClient,
-    tail: TailHandle,
+    read: impl AsyncFn() -> Result<CollectionWrites>,
     reporter: &Reporter,
     report: &mut FlushReport,
-) -> Result<Proof, Trouble> {
-    let mut writes = next_writes(&tail).await;
+) -> Result<Result<Proof, Trouble>> {
+    let mut writes = read().await?;
     let timeline = writes.timeline;
     let began = Instant::now();
     let now_ms = || u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
@@ -93,14 +126,14 @@ async fn flush_all(
     if let Err(failure) = client.connect().await
         && let Some(trouble) = once.fail_all(&failure)
     {
-        return Err(trouble);
+        return Ok(Err(trouble));
     }
 
     let mut is_announced = false;
     loop {
         let due = once.plan(writes.states, now_ms());
         if once.remaining() == 0 {
-            return Ok((timeline, writes.revision));
+            return Ok(Ok((timeline, writes.revision)));
         }
         if due.is_empty() && !std::mem::replace(&mut is_announced, true) {
             reporter.info(format!(
@@ -115,11 +148,11 @@ async fn flush_all(
         }
         report.flushed = once.flushed();
         if let Some(trouble) = once.trouble(now_ms()) {
-            return Err(trouble);
+            return Ok(Err(trouble));
         }
 
         tokio::time::sleep(FLUSH_TICK).await;
-        writes = next_writes(&tail).await;
+        writes = read().await?;
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use eyrie_archive::limits::COLLECTIONS_NAMED_MAX;
 use eyrie_archive::record::{CollectionPeak, Decrease, MilvusSummary, SegmentFault, Unnamed};
@@ -9,9 +10,12 @@ use eyrie_archive::{RecordBody, Revision, TimelineId};
 use eyrie_milvus::census::{Census, WriteState};
 use eyrie_milvus::ids::CollectionId;
 use eyrie_milvus::wal::{is_beyond_log, is_collection};
-use eyrie_milvus::{RootFinder, Roots};
+use eyrie_milvus::{Layout, RootFinder, Roots};
 use eyrie_repository::Result;
+use eyrie_repository::archive::archive_reader::KeySpace;
 use eyrie_repository::change::{Event, RevisionChanges};
+use eyrie_repository::config::Config;
+use eyrie_repository::source::Source;
 
 use super::run::Run;
 use super::segment_faults::describe_doubled;
@@ -37,7 +41,7 @@ pub(super) struct Collections {
     pub(super) appeared_at: Option<Revision>,
 }
 
-/// The collections whose objects are archived, at the newest received revision.
+/// The collections whose objects are archived, at one revision.
 #[derive(Debug)]
 pub struct CollectionWrites {
     pub(crate) timeline: TimelineId,
@@ -46,6 +50,25 @@ pub struct CollectionWrites {
     pub has_caught_up: bool,
     /// The state of each collection.
     pub states: Vec<WriteState>,
+}
+
+impl CollectionWrites {
+    /// Reads all keys of the source, for a command that does not follow it. `timeline` is the archive's current one.
+    ///
+    /// # Errors
+    /// The source cannot be read.
+    #[boxed]
+    pub(crate) async fn read(config: &Config, timeline: TimelineId) -> Result<Self> {
+        let keys = KeySpace::of_source(&Source::connect(&config.source()?).await?).await?;
+        let mut census = Census::default();
+        keys.iter().for_each(|(key, value)| census.put(key, value));
+
+        let is_archived =
+            |roots: &Roots| config.milvus.is_some() && config.milvus_root().is_none_or(|root| root == roots.root);
+        let instances = Layout::detect(keys.iter()).into_iter().map(|layout| layout.roots).filter(is_archived);
+        let states = instances.flat_map(|roots| census.write_states(&roots)).collect();
+        Ok(Self { timeline, revision: keys.revision, has_caught_up: true, states })
+    }
 }
 
 impl Collections {

@@ -6,11 +6,12 @@ use eyrie_agent::assessment::{Advisor, Examination, describe as describe_finding
 use eyrie_archive::assessment::{Assessment, Finding, Judge, assess};
 use eyrie_archive::{Shard, Verdict};
 use eyrie_basics::UnixMillis;
-use eyrie_capture::flush::{self, FlushReport};
+use eyrie_capture::flush::FlushReport;
 use eyrie_capture::objects::shards::ShardSummary;
 use eyrie_capture::snapshot::BackupJob;
 use eyrie_capture::tail::resume;
-use eyrie_capture::tail::run::{RunSummary, Until};
+use eyrie_capture::tail::run::RunSummary;
+use eyrie_capture::take::take_or_wait;
 use eyrie_repository::config::Config;
 use eyrie_repository::wording::plural;
 use eyrie_repository::{Archive, Error, ErrorKind};
@@ -102,14 +103,20 @@ impl Writing {
         }
 
         let backup = BackupJob::open(config, progress::backup::reporter(&progress)).await.or_refuse(Output::Text)?;
-        let archive = backup.archive.clone().sharing_catalog();
+        let mut archive = backup.archive.clone().sharing_catalog();
         let mut options = archive.writer_options();
         (options.take_over, options.accept_damage) = (self.take_over, self.accept_damage);
+        let mut has_waited = false;
         let done = match mode {
             Mode::Tail => resume::follow(backup, options, Box::pin(stop)).await.map(|done| (done, None)),
-            Mode::Take => backup.run(Until::CaughtUp, &options, stop).await.map(|done| (done, None)),
-            Mode::TakeAndFlush => {
-                flush::take(&backup, &options, Box::pin(stop)).await.map(|(done, flush)| (done, Some(flush)))
+            Mode::Take | Mode::TakeAndFlush => {
+                let flushes = mode == Mode::TakeAndFlush;
+                let taken = take_or_wait(&backup, &options, flushes, Box::pin(stop)).await;
+                has_waited = taken.as_ref().is_ok_and(|taken| taken.has_waited);
+                if has_waited {
+                    archive = backup.archive.clone().sharing_catalog();
+                }
+                taken.map(|taken| (taken.summary, taken.flush))
             }
             Mode::TakeShard(shard) => {
                 let done = backup.run_shard(shard, &options, Box::pin(stop)).await;
@@ -123,13 +130,15 @@ impl Writing {
             ErrorKind::Config | ErrorKind::UnsupportedLayout => refused(&error),
             _ => failed(&error),
         })?;
+        let work =
+            if has_waited { "all changes, through the running backup".into() } else { describe_work(&done, kept) };
         if mode == Mode::Tail {
-            self.print_result(&done, None, kept, &archive, None).await;
+            self.print_result(&done, None, work, &archive, None).await;
             return Ok(DONE);
         }
 
         // A run copies only what the catalog lacks, so only a lookup notices files that the bucket has lost.
-        let examination = match done.fulls.is_empty() {
+        let examination = match done.fulls.is_empty() && !has_waited {
             true => Examination::default(),
             false => Examination::of_archive(&archive).await.or_fail(Output::Text)?,
         };
@@ -139,7 +148,7 @@ impl Writing {
                 Error::new(ErrorKind::Damaged, format!("a snapshot was taken, but {}", describe_finding(unusable)));
             return Err(failed(&error.advise(self.settings.advisor(None).advise(unusable))));
         }
-        self.print_result(&done, flush.as_ref(), kept, &archive, Some(&assessment)).await;
+        self.print_result(&done, flush.as_ref(), work, &archive, Some(&assessment)).await;
 
         // a run that was stopped has not archived the present, however good the earlier points in time are
         let is_finished = done.verdict.as_ref().is_some_and(Verdict::is_restorable)
@@ -169,7 +178,7 @@ impl Writing {
         &self,
         done: &RunSummary,
         flush: Option<&FlushReport>,
-        kept: bool,
+        work: String,
         archive: &Archive,
         assessment: Option<&Assessment>,
     ) {
@@ -187,7 +196,7 @@ impl Writing {
                 progress::json(&value);
             }
             Output::Text => {
-                eprintln!("{}", describe(done, kept, advisor));
+                eprintln!("{}", describe(done, &work, advisor));
                 if let Some(flush) = flush {
                     eprintln!("{}", describe_flush(flush));
                 }
@@ -240,8 +249,8 @@ fn describe_flush(flush: &FlushReport) -> String {
     }
 }
 
-/// What a run has archived, and the verdict on it.
-fn describe(done: &RunSummary, kept: bool, advisor: Advisor) -> String {
+/// What a run has archived.
+fn describe_work(done: &RunSummary, kept: bool) -> String {
     let objects = if kept {
         let adopted = done.shards.as_ref().map(|shards| format!(" and {} added from shards", shards.objects));
         format!("{} copied ({}){}", plural(done.objects, "object"), byte_size(done.bytes), adopted.unwrap_or_default())
@@ -249,8 +258,11 @@ fn describe(done: &RunSummary, kept: bool, advisor: Advisor) -> String {
         "no objects (no Milvus bucket is configured)".into()
     };
     let snapshots = plural(done.fulls.len() as u64, "full snapshot");
-    let work = format!("{snapshots} and {} in this run, {objects}", plural(done.pieces, "change-log segment"));
+    format!("{snapshots} and {} in this run, {objects}", plural(done.pieces, "change-log segment"))
+}
 
+/// The verdict on a run, with the words for its work.
+fn describe(done: &RunSummary, work: &str, advisor: Advisor) -> String {
     match &done.verdict {
         None => "Stopped before anything was archived.".into(),
         Some(verdict) if verdict.is_restorable() && done.row_log_problem.is_some() => {

@@ -1,0 +1,151 @@
+//! `take`. Beside a running backup, it waits until that backup has archived everything up to the start of the command.
+
+use std::time::{Duration, Instant};
+
+use crate::flush::{self, FlushReport};
+use crate::snapshot::BackupJob;
+use crate::tail::collections::CollectionWrites;
+use crate::tail::run::{RunSummary, Until};
+use async_recursion::async_recursion as boxed;
+use eyrie_archive::{Catalog, Completeness, UnixMillis, Verdict};
+use eyrie_repository::archive::catalog::OpenOptions;
+use eyrie_repository::archive::running_backup::{is_backup_running, request_renewal};
+use eyrie_repository::limits::{CLOCKS_APART_SECS, WRITER_QUIET};
+use eyrie_repository::wording::duration;
+use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_text::{advice, command};
+use futures::future::{BoxFuture, FutureExt};
+
+use crate::limits::{CATCH_UP_POLL, CATCH_UP_RENEWAL_EVERY};
+use crate::tail::continuity::find_other_history;
+use eyrie_repository::config::Config;
+use eyrie_repository::receipt::RestoreReceipt;
+use eyrie_repository::source::Source;
+
+/// The result of `take`.
+#[derive(Debug)]
+pub struct Taken {
+    /// What was archived.
+    pub summary: RunSummary,
+    /// The result of the flush, if one was requested.
+    pub flush: Option<FlushReport>,
+    /// Whether a running backup has done the work.
+    pub has_waited: bool,
+}
+
+/// Archives the present, after a flush if that is requested; or waits until a running backup has done so.
+///
+/// # Errors
+/// As [`BackupJob::run`], or the running backup does not catch up within `agent.healthy-lag-secs`.
+#[boxed(?Send)]
+pub async fn take_or_wait(
+    backup: &BackupJob,
+    options: &OpenOptions,
+    flushes: bool,
+    stop: BoxFuture<'static, ()>,
+) -> Result<Taken> {
+    let stop = stop.shared();
+    let take = async || -> Result<Taken> {
+        if flushes {
+            let (summary, flush) = flush::take(backup, options, Box::pin(stop.clone())).await?;
+            return Ok(Taken { summary, flush: Some(flush), has_waited: false });
+        }
+        Ok(Taken { summary: backup.run(Until::CaughtUp, options, stop.clone()).await?, flush: None, has_waited: false })
+    };
+    match take().await {
+        Err(error) if error.kind == ErrorKind::WriterActive => {}
+        other => return other,
+    }
+
+    let waited = tokio::select! {
+        waited = wait_for_running_backup(backup, flushes) => waited?,
+        () = stop.clone() => Some(Taken { summary: RunSummary::default(), flush: None, has_waited: false }),
+    };
+    match waited {
+        Some(taken) => Ok(taken),
+        None => take().await,
+    }
+}
+
+/// `None` if that backup ends meanwhile, or if the archive is in a state that a backup of this command must explain.
+async fn wait_for_running_backup(backup: &BackupJob, flushes: bool) -> Result<Option<Taken>> {
+    let BackupJob { config, archive, reporter, .. } = backup;
+    let mut reading = archive.read_recent_catalog().await?;
+    let is_ahead = reading.catalog.head_at_ms().since(UnixMillis::now()) > CLOCKS_APART_SECS.unsigned_abs() * 1000;
+    if is_ahead || !reading.damage.is_empty() {
+        return Ok(None);
+    }
+
+    reporter.info("a backup is running; waiting until it has archived the present");
+    let timeline = reading.catalog.current().id;
+    let flushed = if flushes { Some(flush::flush_beside_backup(config, timeline, reporter).await?) } else { None };
+    let present = CollectionWrites::read(config, timeline).await?;
+
+    // after `WRITER_QUIET`, a backup that was killed on another machine counts as ended
+    let limit = Duration::from_secs(config.agent.healthy_lag_secs).max(WRITER_QUIET + CATCH_UP_RENEWAL_EVERY);
+    let began = Instant::now();
+    let mut renewed_at: Option<Instant> = None;
+    while began.elapsed() < limit {
+        reading = archive.read_newer_catalog(&reading).await?.unwrap_or(reading);
+        let catalog = &reading.catalog;
+        if !is_backup_running(catalog) {
+            return Ok(None);
+        }
+        if let Some(verdict) = find_verdict_since(catalog, &present)
+            && continues_archive(config, catalog).await?
+        {
+            let flush = flushed.map(|flushed| flushed.conclude(Some(&verdict)));
+            return Ok(Some(Taken { summary: summarize(catalog, verdict), flush, has_waited: true }));
+        }
+
+        if renewed_at.is_none_or(|at| at.elapsed() > CATCH_UP_RENEWAL_EVERY) {
+            renewed_at = Some(Instant::now());
+            // without the right to write to the archive, it only takes longer
+            let _ = request_renewal(archive).await;
+        }
+        tokio::time::sleep(CATCH_UP_POLL).await;
+    }
+
+    let waited = duration(limit.as_secs() * 1000);
+    let cause =
+        format!("the running backup ({}) has not archived the present within {waited}", reading.catalog.writer());
+    let next = advice!("check that Milvus is running. `{}` shows what a restore would lose", command!("status"));
+    Err(Error::new(ErrorKind::WriterActive, cause).advise(next))
+}
+
+/// The verdict on a revision at or after `present`, once waiting can no longer improve it.
+fn find_verdict_since(catalog: &Catalog, present: &CollectionWrites) -> Option<Verdict> {
+    let protection = catalog.protection();
+    // Milvus saves its clock ahead, so no write that it has accepted has a later time.
+    let clock_ms = present.states.iter().map(|state| state.clock_ms).max();
+    let clock_ms = clock_ms.map(|clock_ms| UnixMillis(clock_ms.cast_signed()));
+    let is_log_behind = protection.row_log.as_ref().is_some_and(|log| log.until_ms < clock_ms);
+    if is_log_behind && protection.row_log_problem().is_none() {
+        return None;
+    }
+
+    let is_incomplete = |newest: &Verdict| matches!(newest.state, Completeness::ObjectsMissing | Completeness::Lost);
+    let verdict = protection.newest.filter(is_incomplete).or(protection.restorable)?;
+    (verdict.revision >= present.revision).then_some(verdict)
+}
+
+/// A store that was replaced may have any revision, so its revision alone proves nothing.
+async fn continues_archive(config: &Config, catalog: &Catalog) -> Result<bool> {
+    let source = Source::connect(&config.source()?).await?;
+    let (_, revision) = RestoreReceipt::read_with_revision(&source).await?;
+    let line = catalog.current();
+    Ok(Some(revision) >= line.newest_revision() && find_other_history(&source, line).await?.is_none())
+}
+
+fn summarize(catalog: &Catalog, verdict: Verdict) -> RunSummary {
+    let protection = catalog.protection();
+    let row_log_problem = protection.row_log_problem();
+    let complete = protection.restorable.filter(|restorable| restorable.state == Completeness::Complete);
+    RunSummary {
+        revision: verdict.revision.0,
+        mirrored_to: complete.map(|complete| complete.revision.0),
+        verdict: Some(verdict),
+        row_log_problem,
+        ..RunSummary::default()
+    }
+}
