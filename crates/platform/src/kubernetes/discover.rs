@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use eyrie_text::command_name;
 use serde_json::Value;
 
 use super::workload::decode_entries;
@@ -91,14 +92,15 @@ pub(crate) fn read_agent_secrets(objects: &impl Objects, release: &str) -> Resul
     Ok(decode_entries("secret", &secret.unwrap_or_default()))
 }
 
-/// The chart's `nameOverride` changes the name in the labels of all components.
+/// The chart's `nameOverride` changes the name in the labels of all components. In an application's chart, the application
+/// has the same labels too, but another image.
 fn is_milvus(workload: &Workload, all: &[Workload]) -> bool {
     let is_sibling = |other: &Workload| {
-        [NAME_LABEL, INSTANCE_LABEL]
-            .iter()
-            .all(|name| !other.label(name).is_empty() && other.label(name) == workload.label(name))
+        let is_shared = |name: &&str| !other.label(name).is_empty() && other.label(name) == workload.label(name);
+        let image = text(&workload.container()["image"]);
+        let has_image_of_milvus = image == other.container()["image"] || image.contains("milvus-cdc");
+        has_image_of_milvus && [NAME_LABEL, INSTANCE_LABEL].iter().all(is_shared)
     };
-    let runs_milvus = |one: &Workload| crate::settings::find_role(&one.command().join(" ")).is_some();
     let is_named = workload.label(NAME_LABEL) == "milvus"
         || workload.label("app.kubernetes.io/part-of") == "milvus" && bitnami::is_milvus(workload);
 
@@ -106,6 +108,10 @@ fn is_milvus(workload: &Workload, all: &[Workload]) -> bool {
     workload.kind == "Deployment"
         && component(workload) != "attu"
         && (is_named || runs_milvus(workload) || all.iter().any(|other| is_sibling(other) && runs_milvus(other)))
+}
+
+fn runs_milvus(workload: &Workload) -> bool {
+    crate::settings::find_role(&workload.command().join(" ")).is_some()
 }
 
 fn component(workload: &Workload) -> &str {
@@ -156,9 +162,26 @@ fn selects(service: &Value, workload: &Workload) -> bool {
 }
 
 fn not_found(namespace: &str, release: &str, workloads: &[Workload]) -> Error {
-    let others: BTreeSet<&str> =
-        workloads.iter().filter(|other| is_milvus(other, workloads)).map(|other| other.label(INSTANCE_LABEL)).collect();
-    let next = if others.is_empty() {
+    let is_of_release = |one: &&Workload| runs_milvus(one) && one.label(INSTANCE_LABEL) == release;
+    if let Some(set) = workloads.iter().find(is_of_release) {
+        let cause = format!("Milvus is the {} {}, and Eyrie can only stop and start Deployments", set.kind, set.name);
+        return Error::unsupported(cause).advise(concat!(
+            "run `",
+            command_name!("init --from"),
+            "` in a container of Milvus's pod"
+        ));
+    }
+
+    let all = workloads.iter().filter(|other| is_milvus(other, workloads));
+    let (unlabeled, labeled): (Vec<&Workload>, Vec<&Workload>) =
+        all.partition(|one| one.label(INSTANCE_LABEL).is_empty());
+    let others: BTreeSet<&str> = labeled.iter().map(|other| other.label(INSTANCE_LABEL)).collect();
+    let next = if let Some(one) = unlabeled.first() {
+        let name = &one.name;
+        format!(
+            "label each Deployment of Milvus: kubectl -n {namespace} label deployment {name} {INSTANCE_LABEL}={release}"
+        )
+    } else if others.is_empty() {
         "list all installations with `helm list --all-namespaces`, or with `kubectl get milvus --all-namespaces`"
             .to_owned()
     } else {

@@ -93,16 +93,34 @@ fn a_cluster_of_the_operator_is_found() {
 fn all_components_are_found_under_another_name() {
     let mut front = chart_container();
     front["args"] = json!(["milvus", "run", "proxy"]);
-    let mut deployments =
-        vec![deployment("proxy", &front), deployment("cdc", &json!({})), deployment("tei", &json!({}))];
-    for (one, name) in deployments.iter_mut().zip(["vectors", "vectors", "tei"]) {
+    let mut deployments = vec![
+        deployment("proxy", &front),
+        deployment("cdc", &json!({"image": "milvusdb/milvus-cdc:latest"})),
+        deployment("datanode", &json!({"image": front["image"]})),
+        deployment("api", &json!({"image": "chat-api:1.0"})),
+        deployment("tei", &json!({})),
+    ];
+    for (one, name) in deployments.iter_mut().zip(["vectors", "vectors", "vectors", "vectors", "tei"]) {
         one["metadata"]["labels"]["app.kubernetes.io/name"] = name.into();
     }
     let release = discover(&namespace("r-etcd:2379", deployments), "r").unwrap();
     assert_eq!(
         release.milvus.iter().map(|one| one.name.as_str()).collect::<Vec<_>>(),
-        ["r-milvus-proxy", "r-milvus-cdc"]
+        ["r-milvus-proxy", "r-milvus-cdc", "r-milvus-datanode"]
     );
+}
+
+#[test]
+fn a_milvus_that_cannot_be_used_is_named_with_the_cause() {
+    let milvus = deployment("standalone", &json!({"args": ["milvus", "run", "standalone"]}));
+    let refuse = |milvus: Value| discover(&namespace("r-etcd:2379", vec![milvus]), "r").unwrap_err().to_string();
+
+    let mut set = milvus.clone();
+    set["kind"] = "StatefulSet".into();
+    assert!(refuse(set).contains("StatefulSet r-milvus-standalone"));
+    let mut unlabeled = milvus;
+    unlabeled["metadata"]["labels"] = json!({});
+    assert!(refuse(unlabeled).contains("label deployment r-milvus-standalone app.kubernetes.io/instance=r"));
 }
 
 #[test]

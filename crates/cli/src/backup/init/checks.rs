@@ -37,7 +37,9 @@ pub(super) async fn run_checks(config: &Config, checks: Checks) -> Result<Findin
     let is_missing = read_archive(&archive, &mut findings).await?;
 
     let root = milvus.root.as_deref().unwrap_or("by-dev").trim_end_matches('/');
-    let meta = RunningMilvus(milvus).read_file().map_or_else(|| "meta".to_owned(), |settings| settings.etcd.meta_path);
+    let settings = RunningMilvus(milvus).read_file();
+    let is_embedded = settings.as_ref().is_some_and(|settings| settings.etcd.embedded_dir.is_some());
+    let meta = settings.map_or_else(|| "meta".to_owned(), |settings| settings.etcd.meta_path);
     let roots = Roots { meta, ..Roots::new(root) };
     let counted = match count_collections(config, &roots).await {
         // members that have lost their data may wait for the recovery
@@ -45,11 +47,8 @@ pub(super) async fn run_checks(config: &Config, checks: Checks) -> Result<Findin
             findings.is_etcd_down = true;
             None
         }
-        counted => counted.map_err(|error| {
-            error
-                .context("Milvus's etcd cannot be read")
-                .advise("check that etcd is running, and that the etcd address above is correct")
-        })?,
+        counted => counted
+            .map_err(|error| error.context("Milvus's etcd cannot be read").advise(advise_on_etcd(is_embedded)))?,
     };
     findings.collections = counted.unwrap_or(0);
     // After a loss, Milvus's parts may be missing, and the agent is installed for the recovery.
@@ -90,6 +89,14 @@ pub(super) async fn run_checks(config: &Config, checks: Checks) -> Result<Findin
         archive.is_conditional().await.map_err(|error| Error::from(error).context("the archive cannot be written"))?;
     }
     Ok(findings)
+}
+
+fn advise_on_etcd(is_embedded: bool) -> &'static str {
+    if !is_embedded {
+        return "check that etcd is running, and that the etcd address above is correct";
+    }
+    "check that Milvus is running. In a container, the etcd inside Milvus accepts no other container by default: set \
+     ETCD_CONFIG_PATH to a file with the line `listen-client-urls: http://0.0.0.0:2379`, and restart Milvus"
 }
 
 /// An agent reads its configuration, and Milvus's own, only at its start.
@@ -188,7 +195,8 @@ async fn check_objects(milvus: &MilvusSection) -> Result<Bucket> {
         // Milvus creates its folder at the first flush
         Err(error) if !error.is_not_found() => Err(Error::from(error)
             .context("Milvus's objects cannot be read")
-            .advise("check that Milvus's storage is running, and that Milvus itself works with the settings above")),
+            .advise("check that Milvus's storage is running. If Milvus has other settings than those above, for example from a \
+             start script, pass them with --set, such as --set minio.bucketName=NAME")),
         _ => Ok(objects),
     }
 }
