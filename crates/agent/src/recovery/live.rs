@@ -1,5 +1,7 @@
 //! What the store, the bucket, the queue and the archive have now.
 
+use std::collections::BTreeMap;
+
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::assessment::{Evidence, Finding, Judge};
 use eyrie_archive::record::MilvusSummary;
@@ -28,6 +30,9 @@ use super::replaced;
 use super::verify::Expected;
 use crate::assessment::{Advisor, assess_without_age, describe};
 use crate::limits::{RECOVERY_LOSS_MS, RECOVERY_POLL, RECOVERY_STORE_LIMIT};
+
+/// The prefixes of Eyrie's own keys, and of those that Woodpecker has outside of Milvus's root path.
+const NOT_OTHER_PROGRAMS: [&str; 2] = ["__eyrie", "woodpecker"];
 
 /// The keys of the running store.
 #[derive(Debug)]
@@ -79,6 +84,20 @@ impl LiveStore {
     /// The revision of the keys.
     pub(super) fn revision(&self) -> Revision {
         self.keys.revision
+    }
+
+    /// The keys of other programs, counted by the first part of their names.
+    pub(super) fn count_other_keys(&self) -> BTreeMap<String, u64> {
+        let is_below = |key: &str, root: &str| key.strip_prefix(root).is_some_and(|rest| rest.starts_with('/'));
+        let mut counts = BTreeMap::new();
+        for (key, _) in self.keys.iter() {
+            let key = String::from_utf8_lossy(key);
+            if !self.roots.iter().map(String::as_str).chain(NOT_OTHER_PROGRAMS).any(|root| is_below(&key, root)) {
+                let end = key.match_indices('/').find(|(at, _)| *at > 0).map_or(key.len(), |(at, _)| at + 1);
+                *counts.entry(key[..end].to_owned()).or_default() += 1;
+            }
+        }
+        counts
     }
 
     /// Whether a process of Milvus has a session.

@@ -23,6 +23,7 @@ mod described;
 mod examine;
 mod first_backup;
 mod live;
+mod needs;
 mod old_topics;
 mod own_bucket;
 mod plain;
@@ -38,6 +39,7 @@ mod worker;
 
 pub use self::described::{choose_data_dir, choose_format, read_last_setup};
 pub use self::live::heal_bucket;
+pub use self::needs::list_needed_programs;
 pub use self::old_topics::OldTopics;
 pub use self::own_bucket::{find_store_of_bucket, is_own_bucket};
 pub use self::plain::{NeededRestore, PlainRecovery, complete_config, examine_plain, rehearse_plain};

@@ -228,6 +228,14 @@ pub(super) fn list_warnings(case: &Case<'_>, preview: &Preview) -> Vec<String> {
             loss.what, loss.timeline
         ));
     }
+    if let Some(live) = case.findings.live.as_ref().ok().filter(|live| !live.other_keys.is_empty()) {
+        let describe = |(prefix, count): (&String, &u64)| format!("{} ({})", printable(prefix), plural(*count, "key"));
+        warnings.push(format!(
+            "other programs use this etcd too: {}. Their keys go back to the same point in time, and lose every later \
+             change",
+            shorten(live.other_keys.iter().map(describe).collect()).join(", ")
+        ));
+    }
     // the topics of a broker that the workers reach are deleted only if nothing is lost by that
     if case.may_offer_queue(preview) && !preview.has_broker {
         warnings.push(format!("this plan empties the message queue. {}", offer_queue(case.options, &[])));

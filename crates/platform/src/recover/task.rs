@@ -1,5 +1,7 @@
 //! What a worker is asked to do, and what it replies. Both are one line of JSON.
 
+use std::collections::BTreeMap;
+
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -227,6 +229,9 @@ pub struct Live {
     pub collections: Vec<Collection>,
     /// The root paths of all instances in the store.
     pub roots: Vec<String>,
+    /// The number of keys that belong to no Milvus, by the first part of their names.
+    #[serde(default)]
+    pub other_keys: BTreeMap<String, u64>,
     /// Whether a process of this Milvus has a session.
     pub is_running: bool,
     /// Whether the archive has this state.

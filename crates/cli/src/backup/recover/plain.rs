@@ -25,6 +25,9 @@ impl Recover {
 
         let archive = self.settings.open_with_copies(&config, &keys)?;
         let timeline = self.timeline.map(TimelineId);
+        if self.dry_run && config.milvus.is_none() {
+            self.print_needed_programs(&archive, timeline).await;
+        }
         let mut config = recovery::complete_config(config, &archive, timeline, &|title| self.ask_secret(title)).await?;
         apply_queue_switch(&mut config, &archive, timeline).await;
         let archive = open_archive(&config, &archive.identities)?;
@@ -45,6 +48,14 @@ impl Recover {
             PlainRecovery::Intact(count) => Ok(self.report_intact(count)),
             PlainRecovery::Heal(lines) => self.heal(&config, &archive, &lines).await,
             PlainRecovery::Restore(needed) => self.restore(&config, &archive, *needed).await,
+        }
+    }
+
+    /// It comes first, since the rest of a dry run needs these programs. That rest also reports an unreadable archive.
+    async fn print_needed_programs(&self, archive: &Archive, timeline: Option<TimelineId>) {
+        let programs = recovery::list_needed_programs(archive, timeline).await.unwrap_or_default();
+        if !programs.is_empty() {
+            self.output.print_text(&format!("The recovery needs:\n  {}\n\n", programs.join("\n  ")));
         }
     }
 
