@@ -38,6 +38,13 @@ def protect():
     digest = session("digest", env=WITH_LOGIN)
     [agent] = list_containers("service=eyrie-agent")
     await_archived(lambda: run("docker", "exec", agent, *CHECK, code=(0, 1), **as_user))
+
+    # each runs itself beside the agent
+    run(EYRIE, "status", says="Milvus is protected", **as_user)
+    run(EYRIE, "backup", "take", says="through the running backup", **as_user)
+    run(EYRIE, "history", "--since", "no such time", code=2, **as_user)
+    run(EYRIE, "backup", "heal", "--identity", "eyrie-backup.key", **as_user)
+    assert not list_containers("service=eyrie-command")
     return digest
 
 
@@ -45,8 +52,7 @@ archived = protect()
 run("docker", "rm", "--force", *list_containers(), **as_user)
 run("rm", "-r", folder / "volumes/etcd/data")
 
-run(EYRIE, "backup", "recover", code=2, says="pass --compose docker-compose.yml", **as_user)
-run(EYRIE, "backup", "recover", *FILE, "--timeout", "8m", "--yes", says="Recovered: ", **as_user)
+run(EYRIE, "recover", "--timeout", "8m", "--yes", says="Recovered: ", **as_user)
 assert session("digest", env=WITH_LOGIN) == archived
 session("digest", code=1)
 assert list_containers("service=standalone")

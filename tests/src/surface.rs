@@ -46,7 +46,8 @@ fn is_flag(word: &str) -> bool {
 /// The commands of a help text: `name`, indented below a heading, or for etcdctl the whole path.
 fn commands(text: &str, path: &[&str]) -> BTreeSet<String> {
     if path.is_empty() {
-        let named = text.lines().filter_map(|line| line.trim().strip_prefix("eyrie ")?.split_whitespace().next());
+        let lists = text.lines().filter_map(|line| line.trim().strip_prefix("eyrie "));
+        let named = lists.flat_map(|list| list.split(" | ")).filter_map(|entry| entry.split_whitespace().next());
         return named.map(str::to_owned).collect();
     }
     let mut found = BTreeSet::new();

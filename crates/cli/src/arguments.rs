@@ -15,7 +15,11 @@ use crate::Exit;
 /// # Errors
 /// The exit code, if there is nothing to run.
 pub(crate) fn parse<T: Parser>(program: &str, args: Vec<OsString>) -> Exit<T> {
-    let mut command = T::command();
+    parse_as(T::command(), program, args)
+}
+
+/// The same with a command whose help was changed.
+pub(crate) fn parse_as<T: Parser>(mut command: Command, program: &str, args: Vec<OsString>) -> Exit<T> {
     let line = std::iter::once(program.into()).chain(args);
     let read = command.try_get_matches_from_mut(line).and_then(|matches| {
         check(&command, &matches).map_err(|why| command.error(ErrorKind::ValueValidation, why))?;

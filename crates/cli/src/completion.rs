@@ -37,8 +37,7 @@ pub(crate) fn run(args: Vec<OsString>) -> Exit {
 /// All commands, including those that have etcd's own parsers.
 pub(crate) fn all_commands() -> Command {
     let serve = flags::all().map(|one| flag(one.name, !matches!(one.kind, flags::Kind::Bool)));
-    Command::new("eyrie").disable_help_subcommand(true).subcommands([
-        backup::status_command(),
+    Command::new("eyrie").disable_help_subcommand(true).subcommands(backup::describe_main_commands()).subcommands([
         up::Options::command().name("up"),
         Command::new("serve").about("Start a member, as etcd does").disable_help_flag(true).args(serve),
         of_tree(eyrie_ctl::commands()).name("ctl"),

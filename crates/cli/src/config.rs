@@ -23,12 +23,16 @@ const MILVUS_SECRETS: &str = "/milvus.config";
 pub(crate) fn find() -> Option<&'static PathBuf> {
     static FOUND: OnceLock<Option<PathBuf>> = OnceLock::new();
     let found = FOUND.get_or_init(|| {
-        let named = std::env::var_os(VARIABLE).filter(|path| !path.is_empty()).map(PathBuf::from);
         let of_init =
             || [HOST_CONFIG, eyrie_platform::AGENT_CONFIG].map(PathBuf::from).into_iter().find(|path| path.exists());
-        named.or_else(of_init).inspect(|path| eprintln!("Using the configuration {}", path.display()))
+        read_variable().or_else(of_init).inspect(|path| eprintln!("Using the configuration {}", path.display()))
     });
     found.as_ref()
+}
+
+/// The configuration that `EYRIE_CONFIG` names.
+pub(crate) fn read_variable() -> Option<PathBuf> {
+    std::env::var_os(VARIABLE).filter(|path| !path.is_empty()).map(PathBuf::from)
 }
 
 /// The file of `--config`, or else the one that [`find`] finds.

@@ -38,24 +38,27 @@ use eyrie_repository::archive::readers::Leasing;
 type Exit<T = i32> = Result<T, i32>;
 
 const HELP: &str = "\
-Eyrie: an etcd-compatible metadata store, and backup for Milvus.
+Eyrie backs up a running Milvus continuously, and restores it to any second. It can also replace etcd.
 
+Protect Milvus:
+  eyrie init       start a continuous, encrypted backup, and test a restore
   eyrie status     show whether Milvus is protected, and what to do next
-  eyrie up         start a local store with backup and console, without configuration
-  eyrie serve      start a member with etcd's flags, ETCD_* variables or --config-file
-  eyrie ctl        send requests to a member, as etcdctl does    (eyrie ctl put foo bar)
-  eyrie utl        work on files of a stopped member, as etcdutl (eyrie utl snapshot restore ...)
-  eyrie backup     back up Milvus to a bucket, and restore it    (eyrie backup take --config eyrie.yaml)
-  eyrie agent      run all backup tasks as a daemon              (eyrie agent --config eyrie.yaml)
-  eyrie console    serve the web console without an agent        (eyrie console --config eyrie.yaml)
-  eyrie milvus-backup  back up collections through Milvus's API, as milvus-backup and in its format
-  eyrie mirror     synchronize one bucket or folder to another   (eyrie mirror /data s3://backup/data)
-  eyrie doctor     diagnose an Eyrie or etcd cluster
-  eyrie completion print the completion script for a shell       (eyrie completion bash)
-  eyrie version    print the version
+  eyrie history    show what happened to collections and rows, and when
+  eyrie undo       undo the deletes and overwrites of a period, and keep later writes
+  eyrie restore    restore a dropped collection, or an earlier state of a collection
+  eyrie recover    find out what is lost (etcd, files or the whole machine), and restore Milvus
 
-Started through a link named etcd, etcdctl, etcdutl or milvus-backup, Eyrie acts as that program.
-Add --help to any command for details. To try Eyrie: eyrie up
+In place of etcd:
+  eyrie serve      start a member with etcd's flags, ETCD_* variables or --config-file
+  eyrie ctl        send requests to a member, as etcdctl does
+  eyrie utl        work on the files of a stopped member, as etcdutl does
+  eyrie up         try a local store with backup and console, without configuration
+
+More:
+  eyrie backup | agent | console | doctor | mirror | milvus-backup | completion | version
+
+Add -h to any command for its main flags. Through a link named etcd, etcdctl, etcdutl or milvus-backup,
+Eyrie acts as that program.
 ";
 
 /// Runs the command that the process was started with, and exits.
@@ -67,7 +70,7 @@ pub fn main() -> ! {
     let called = Path::new(&program).file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     match args.first().and_then(|command| command.to_str()) {
         // it chooses for each of its commands
-        Some("backup" | "status") => {}
+        Some(command) if command == "backup" || is_main_command(command) => {}
         Some("agent" | "console" | "doctor" | "up") => Leasing::LateForViews.apply(),
         _ => Leasing::Strict.apply(),
     }
@@ -92,8 +95,8 @@ fn eyrie(program: &str, mut args: Vec<OsString>) -> Exit {
         "serve" => serve::run(&format!("{program} serve"), args),
         "ctl" => Ok(eyrie_ctl::run(&format!("{program} ctl"), args, utl::run)),
         "utl" => Ok(utl::run(args)),
-        "backup" => backup::run(args),
-        "status" => backup::run([vec![first.clone()], args].concat()),
+        "backup" => backup::run("eyrie backup", args),
+        command if is_main_command(command) => backup::run("eyrie", [vec![first.clone()], args].concat()),
         "milvus-backup" => milvus_backup::run(&format!("{program} milvus-backup"), args),
         "agent" => agent::run(args),
         "console" => console::run(args),
@@ -120,4 +123,8 @@ fn eyrie(program: &str, mut args: Vec<OsString>) -> Exit {
             Err(2)
         }
     }
+}
+
+fn is_main_command(word: &str) -> bool {
+    backup::list_main_commands().any(|name| name == word)
 }

@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader, Write};
+use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
@@ -96,10 +97,7 @@ impl Tool {
     /// # Errors
     /// It cannot be started.
     pub fn stream(&self, args: &[&str], stdin: &[u8], mut show: impl FnMut(&str) + Send) -> Result<Output> {
-        let cannot_run = |error: std::io::Error| {
-            Error::caused(ErrorKind::Tool, &format!("cannot run {}", self.program), error)
-                .advise(format!("install {}, or add its folder to PATH", self.program))
-        };
+        let cannot_run = |error| self.cannot_run(error);
         let mut command = Command::new(&self.program);
         command.args(&self.leading).args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().map_err(cannot_run)?;
@@ -122,6 +120,16 @@ impl Tool {
         let ended = ended.map_err(cannot_run)?;
 
         Ok(Output { code: ended.status.code(), stdout: String::from_utf8_lossy(&ended.stdout).into_owned(), stderr })
+    }
+
+    /// Runs the program in place of this process. Returns only if it cannot be started.
+    pub fn replace_this_process(&self) -> Error {
+        self.cannot_run(Command::new(&self.program).args(&self.leading).exec())
+    }
+
+    fn cannot_run(&self, error: std::io::Error) -> Error {
+        Error::caused(ErrorKind::Tool, &format!("cannot run {}", self.program), error)
+            .advise(format!("install {}, or add its folder to PATH", self.program))
     }
 
     /// The call as a user would type it.

@@ -120,6 +120,9 @@ json     backup migrate --config {dir}/eyrie.yaml
 json     backup expire --config {dir}/eyrie.yaml
 json     backup restore --config {dir}/eyrie.yaml --at latest --data-dir {dir}/back --to-bucket {dir}/objects-back
 json     backup export --config {dir}/eyrie.yaml --to {dir}/exported --name aviary --database aviary
+json     history --config {dir}/eyrie.yaml
+refuses  undo --config {dir}/eyrie.yaml --collection absent --from 2026-01-01T00:00:00Z --to 2026-01-01T00:00:01Z
+json     restore --config {dir}/eyrie.yaml --at latest --data-dir {dir}/again --to-bucket {dir}/objects-again
 json     backup drill --config {dir}/eyrie.yaml
 goes-on  agent --config {dir}/eyrie.yaml
 goes-on  console --config {dir}/eyrie.yaml
@@ -147,7 +150,9 @@ goes-on  milvus-backup server -p 8081
 
 /// Commands that other tests run, for they need more than one Milvus (`salvage.rs`), a known history (`holds.rs`,
 /// `keys.rs`), a lost catalog (`keys.rs`) or an agent that keeps running (`init.rs`, `pods.rs`).
-const ELSEWHERE: [&str; 9] = [
+const ELSEWHERE: [&str; 11] = [
+    "init",
+    "recover",
     "backup rebuild",
     "backup init",
     "backup recover",

@@ -22,8 +22,8 @@ const SHOWN: usize = 20;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Common tasks:
-  To another bucket:            eyrie backup copy --config eyrie.yaml --to s3://other-region/milvus
-  To all configured replicas:   eyrie backup copy --config eyrie.yaml
+  To another bucket:            eyrie backup copy --to s3://other-region/milvus
+  To all configured replicas:   eyrie backup copy
 
 The archive is only read, and no private key is needed. The replica is a valid archive at all times.
 

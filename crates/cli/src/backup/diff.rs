@@ -18,8 +18,8 @@ use crate::output::out;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Common tasks:
-  What a restore would undo:  eyrie backup diff --config eyrie.yaml --at 10:42 --to latest
-  What is not archived yet:   eyrie backup diff --config eyrie.yaml --at latest --to live
+  What a restore would undo:  eyrie backup diff --at 10:42 --to latest
+  What is not archived yet:   eyrie backup diff --at latest --to live
 
 Exit code: 0 compared, with or without differences, 1 failed, 2 the command line is wrong.")]
 pub(super) struct Diff {

@@ -34,12 +34,12 @@ The command of --command is run by `sh -c` with these variables:
   EYRIE_QUEUE                         the rebuilt rocksmq, if the archive has messages and --milvus is not given
   EYRIE_MILVUS                        host:port of the Milvus of --milvus
 
-  eyrie backup drill --config eyrie.yaml --command 'etcdctl get --prefix by-dev/meta/root-coord | grep -q birds'
+  eyrie backup drill --command 'etcdctl get --prefix by-dev/meta/root-coord | grep -q birds'
 
 The command of --milvus must run Milvus in the foreground. It gets all settings as variables that Milvus reads
 (ETCD_ENDPOINTS, MINIO_ADDRESS, PROXY_PORT, ...), and as the files milvus.env and user.yaml in $EYRIE_OPENED:
 
-  eyrie backup drill --config eyrie.yaml --milvus 'milvus run standalone'
+  eyrie backup drill --milvus 'milvus run standalone'
 
 A failed drill stays a finding until a drill of the same point in time passes the check that has failed.
 

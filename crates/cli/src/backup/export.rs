@@ -18,7 +18,7 @@ use crate::progress::Progress;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Common tasks:
-  Every collection, as of now:  eyrie backup export --config eyrie.yaml --to s3://backups/backup --name monday
+  Every collection, as of now:  eyrie backup export --to s3://backups/backup --name monday
   A dropped collection:         … --collection birds --at before-drop
 
 Restore it with `eyrie milvus-backup restore -n NAME`. The backup is not encrypted.

@@ -16,8 +16,8 @@ use super::{DONE, FAILED, Output, invalid};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Common tasks:
-  See what would be lost:   eyrie backup forget --config eyrie.yaml --at 4711 --dry-run
-  Delete a timeline:        eyrie backup forget --config eyrie.yaml --timeline 1
+  See what would be lost:   eyrie backup forget --at 4711 --dry-run
+  Delete a timeline:        eyrie backup forget --timeline 1
 
 Exit code: 0 forgotten, 1 failed or files are left, 2 nothing was done.")]
 #[command(group = clap::ArgGroup::new("what").args(["at", "timeline"]).multiple(true).required(true))]

@@ -15,9 +15,9 @@ use super::{DONE, FAILED, Output, invalid};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Common tasks:
-  Keep the current state:  eyrie backup hold before-upgrade --config eyrie.yaml
-  Restore that state:      eyrie backup restore --config eyrie.yaml --at before-upgrade --data-dir NEW
-  Let that state expire:   eyrie backup release before-upgrade --config eyrie.yaml
+  Keep the current state:  eyrie backup hold before-upgrade
+  Restore that state:      eyrie restore --at before-upgrade --data-dir NEW
+  Let that state expire:   eyrie backup release before-upgrade
 
 Releases of eyrie without this command cannot use an archive that has had a hold.
 

@@ -17,10 +17,10 @@ use super::{DONE, Exit, FAILED, Output, conclude, invalid};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Common tasks:
-  See who can read what:  eyrie backup keys list --config eyrie.yaml
-  Replace a key:          eyrie backup keys rotate --config eyrie.yaml --from age1old... --to age1new... --identity old.key
-  Add a key:              eyrie backup keys add age1new... --config eyrie.yaml --identity current.key
-  Remove a key:           eyrie backup keys remove age1old... --config eyrie.yaml
+  See who can read what:  eyrie backup keys list
+  Replace a key:          eyrie backup keys rotate --from age1old... --to age1new... --identity old.key
+  Add a key:              eyrie backup keys add age1new... --identity current.key
+  Remove a key:           eyrie backup keys remove age1old...
 
 No file is re-encrypted. A new key gets access to the earlier private keys. A removed key still reads the earlier files.
 

@@ -13,7 +13,7 @@ use super::{DONE, Output};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Common tasks:
-  Preview the migration:   eyrie backup migrate --config eyrie.yaml --dry-run
+  Preview the migration:   eyrie backup migrate --dry-run
 
 The migration writes one record, copies nothing, needs no private key, and works while a backup is running.
 The migration cannot be undone.

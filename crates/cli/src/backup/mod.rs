@@ -11,6 +11,7 @@ mod expire;
 mod export;
 mod forget;
 mod heal;
+mod help;
 mod history;
 mod hold;
 mod init;
@@ -25,6 +26,7 @@ mod proposal_tests;
 mod protection;
 mod rebuild;
 mod recover;
+mod relay;
 mod restore;
 mod settings;
 mod show;
@@ -38,7 +40,7 @@ mod whole;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 use eyrie_archive::Reading;
 use eyrie_repository::archive::differs_from_pin;
 use eyrie_repository::archive::readers::{Leasing, finish_releases};
@@ -46,6 +48,7 @@ use eyrie_repository::archive::typed_time::parse_start;
 use eyrie_repository::{Error, ErrorKind, Result};
 use eyrie_text::ArchiveFlags;
 
+pub(crate) use self::help::list_main_commands;
 use crate::Exit;
 use crate::output::describe_error;
 pub(crate) use crate::progress::Output;
@@ -81,31 +84,18 @@ impl<T, E: std::fmt::Display> OrExit<T> for Result<T, E> {
 #[command(
     name = "eyrie backup",
     disable_version_flag = true,
-    after_help = "\
-After a loss:    eyrie backup recover
-After a drop:    eyrie backup restore --collection birds --at before-drop
-After a delete:  eyrie backup undo --collection birds --from 10:42:07 --to 10:42:09
-More examples:   eyrie backup --help",
+    after_help = "The main commands also run without the word `backup`, such as `eyrie undo`.",
     after_long_help = "\
+The main commands also run without the word `backup`, such as `eyrie undo`.
+In the folder where `eyrie init` ran, a command needs no --config.
+
 Common tasks:
-  Protect a running Milvus:      eyrie backup init --kubernetes milvus/my-release --archive s3://backups/milvus
-  Recover after a loss:          eyrie backup recover [--kubernetes milvus/my-release | --compose FILE]
-  List what can be restored:     eyrie backup list --config eyrie.yaml
-  Show the contents:             eyrie backup show --config eyrie.yaml
-  Find out what happened:        eyrie backup history --config eyrie.yaml
-  Restore a collection:          eyrie backup restore --config eyrie.yaml --collection birds --at before-drop
-  Undo deletes and overwrites:   eyrie backup undo --config eyrie.yaml --collection birds --from 10:42:07 --to 10:42:09
-  Run Milvus on an old state:    eyrie backup open --config eyrie.yaml --at 10:42:06
-  Back up now:                   eyrie backup take --config eyrie.yaml
-  Monitor the backup:            eyrie backup check --config eyrie.yaml
-  Verify the archive:            eyrie backup verify --config eyrie.yaml --read-data
-  Repair a damaged archive:      eyrie backup verify --config eyrie.yaml --repair
-  Keep the current state:        eyrie backup hold before-upgrade --config eyrie.yaml
-  Keep a second copy:            eyrie backup copy --config eyrie.yaml --to s3://other-region/milvus
-  Repair Milvus's bucket:        eyrie backup heal --config eyrie.yaml --dry-run
-  Show Milvus's bucket usage:    eyrie backup usage --config eyrie.yaml
-  Preview retention:             eyrie backup expire --config eyrie.yaml --dry-run
-  Preview a restore:             eyrie backup restore --config eyrie.yaml --at latest --data-dir NEW --dry-run
+  Back up now:                   eyrie backup take
+  Keep the current state:        eyrie backup hold before-upgrade
+  Run Milvus on an old state:    eyrie backup open --at 10:42:06
+  Verify the archive:            eyrie backup verify --read-data
+  Keep a second copy:            eyrie backup copy --to s3://other-region/milvus
+  Repair Milvus's bucket:        eyrie backup heal --dry-run
   Without a configuration:       eyrie backup take --etcd http://127.0.0.1:2379 --archive s3://backups/milvus \\
                                    --bucket s3://milvus-bucket --recipient age1...
 
@@ -125,9 +115,9 @@ pub(super) struct Arguments {
 enum Command {
     /// Protect a running Milvus: install an agent with an encrypted archive, and test a restore
     Init(Box<init::Init>),
-    /// Show whether Milvus is protected, what a restore would lose, and what to do next; the same as `eyrie status`
+    /// Show whether Milvus is protected, what a restore would lose, and what to do next
     Status(status::Status),
-    /// Archive a full snapshot, all history since the last run and every required object, then exit
+    /// Archive everything up to now, then exit; beside a running agent, wait until the agent has done so
     Take(take::Take),
     /// Archive every change continuously, until Ctrl-C
     Tail(take::Writing),
@@ -165,8 +155,7 @@ enum Command {
     Release(hold::Release),
     /// Delete a point in time or a timeline now, regardless of the retention policy
     Forget(forget::Forget),
-    /// Restore to a point in time: metadata to data directories or a snapshot file, objects to a bucket; or one
-    /// collection into a running Milvus
+    /// Restore a collection into the running Milvus; or restore metadata, objects and queue to places that you name
     Restore(Box<restore::Restore>),
     /// Undo the deletes and overwrites of a period in the running Milvus, and keep all later writes
     Undo(Box<undo::Undo>),
@@ -195,15 +184,16 @@ struct Keygen {
     file: PathBuf,
 }
 
-/// `eyrie status`, for the completion of a shell.
-pub(crate) fn status_command() -> clap::Command {
-    let all = <Arguments as clap::CommandFactory>::command();
-    all.find_subcommand("status").expect("it is one of the commands").clone()
+/// The commands that also run without the word `backup`, for the completion of a shell.
+pub(crate) fn describe_main_commands() -> Vec<clap::Command> {
+    let all = Arguments::command();
+    list_main_commands().filter_map(|name| all.find_subcommand(name).cloned()).collect()
 }
 
-/// Runs the command and returns the exit code.
-pub(crate) fn run(args: Vec<OsString>) -> Exit {
-    let arguments = parse(&args)?;
+/// Runs the command and returns the exit code. `program` has the words that the user has typed before `args`.
+pub(crate) fn run(program: &str, args: Vec<OsString>) -> Exit {
+    let arguments = parse(program, &args)?;
+    relay::run_beside_agent(&args)?;
     if matches!(
         arguments.command,
         Command::Take(_)
@@ -238,8 +228,9 @@ pub(crate) fn run(args: Vec<OsString>) -> Exit {
 }
 
 /// Parses the command line, and notes its flags for advice.
-fn parse(args: &[OsString]) -> Exit<Arguments> {
-    let arguments: Arguments = crate::arguments::parse("eyrie backup", args.to_vec())?;
+fn parse(program: &str, args: &[OsString]) -> Exit<Arguments> {
+    let command = help::arrange(Arguments::command());
+    let arguments: Arguments = crate::arguments::parse_as(command, program, args.to_vec())?;
     crate::output::set_verbose(arguments.verbose);
     // these have other flags, or run where the user does not type
     if !matches!(arguments.command, Command::Init(_) | Command::Recover(_) | Command::RecoverWorker(_)) {

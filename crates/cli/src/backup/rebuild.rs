@@ -17,7 +17,7 @@ use super::{DONE, FAILED, Output};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Common tasks:
-  Preview the catalog:   eyrie backup rebuild --config eyrie.yaml --identity backup.key --dry-run
+  Preview the catalog:   eyrie backup rebuild --identity backup.key --dry-run
 
 The command reads every snapshot and the entire change log. No file is replaced or deleted.
 If you have a replica, or a copy of catalog/ and checkpoint/, use that instead: it contains more than can be rebuilt.

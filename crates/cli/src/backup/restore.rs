@@ -39,19 +39,15 @@ const OF_FULL_RESTORE: [&str; 9] = [
 ];
 
 #[derive(clap::Args)]
-#[command(after_help = "\
-A collection was dropped:  eyrie backup restore --collection birds --at before-drop
-Anything else is lost:     eyrie backup recover
-All flags and examples:    eyrie backup restore --help")]
 #[command(after_long_help = "\
 Common tasks (docs/runbooks has a page for each):
-  List what can be restored:  eyrie backup list --config eyrie.yaml
-  Preview the restore:        eyrie backup restore --config eyrie.yaml --data-dir NEW --dry-run
-  A collection was dropped:   eyrie backup restore --config eyrie.yaml --collection birds --at before-drop
-  An earlier copy of it:      eyrie backup restore --config eyrie.yaml --collection birds --at 10:42:06 --as birds_before
-  etcd is lost:               eyrie backup restore --config eyrie.yaml --metadata-only --data-dir NEW
-  The bucket is lost:         eyrie backup restore --config eyrie.yaml --objects-only --into-existing
-  Everything is lost:         eyrie backup restore --config eyrie.yaml --data-dir NEW
+  List what can be restored:  eyrie backup list
+  Preview the restore:        eyrie restore --data-dir NEW --dry-run
+  A collection was dropped:   eyrie restore --collection birds --at before-drop
+  An earlier copy of it:      eyrie restore --collection birds --at 10:42:06 --as birds_before
+  etcd is lost:               eyrie restore --metadata-only --data-dir NEW
+  The bucket is lost:         eyrie restore --objects-only --into-existing
+  Everything is lost:         eyrie restore --data-dir NEW
   State at a given time:      … --at 2026-11-22T12:00:00Z
   A cluster of three:         … --data-dir NEW --initial-cluster a=http://10.0.0.1:2380,b=http://10.0.0.2:2380,c=…
   For etcd, also embedded:    … --data-dir NEW --data-dir-format etcd

@@ -189,6 +189,13 @@ impl Settings {
         self.replica.is_some()
     }
 
+    /// Whether a flag changes what the configuration says.
+    pub(super) fn has_more_than_config(&self) -> bool {
+        let names_source = !self.etcd.is_empty() || self.bucket.is_some() || self.bucket_root.is_some();
+        let names_archive = self.archive.is_some() || self.replica.is_some() || self.as_of.is_some();
+        names_source || names_archive || self.milvus_root.is_some() || !self.recipient.is_empty()
+    }
+
     /// The configuration file, as named or found. With flags for another source, a found one could name the wrong archive.
     pub(super) fn config_file(&self) -> Option<&PathBuf> {
         match (&self.config, &self.archive) {

@@ -27,14 +27,14 @@ const KEYS_ON_SCREEN: usize = 20;
 
 #[derive(clap::Args)]
 #[command(override_usage = "\
-eyrie backup undo [OPTIONS] --collection <NAME> --from <TIME> --to <TIME>
+eyrie undo [OPTIONS] --collection <NAME> --from <TIME> --to <TIME>
 
-To find the period: eyrie backup history --collection NAME --kind rows")]
+To find the period: eyrie history --collection NAME --kind rows")]
 #[command(after_help = "\
 Common tasks:
-  Find the period:    eyrie backup history --config eyrie.yaml --collection birds --kind rows
-  List its keys:      eyrie backup undo --config eyrie.yaml --collection birds --from 10:42:07 --to 10:42:09 --dry-run
-  Undo it:            eyrie backup undo --config eyrie.yaml --collection birds --from 10:42:07 --to 10:42:09
+  Find the period:    eyrie history --collection birds --kind rows
+  List its keys:      eyrie undo --collection birds --from 10:42:07 --to 10:42:09 --dry-run
+  Undo it:            eyrie undo --collection birds --from 10:42:07 --to 10:42:09
 
 A row that was written or deleted after the period stays as it is. The backup must be running, with milvus.queue set.
 After an interruption, the same command continues.")]

@@ -7,6 +7,7 @@ mod discover;
 mod inner_store;
 mod mounts;
 mod origin;
+mod relay;
 mod service;
 mod site;
 #[cfg(test)]
@@ -16,6 +17,7 @@ pub(crate) use discover::discover;
 #[cfg(test)]
 pub(crate) use discover::project_of;
 pub use origin::{Compose, Origin};
+pub use relay::Needs;
 use serde_json::Value;
 pub(crate) use service::Service;
 pub use site::ComposeSite;

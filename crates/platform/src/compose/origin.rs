@@ -68,7 +68,7 @@ impl Compose {
             return Self::choose(std::slice::from_ref(first), all, Some(container.label("project")));
         }
 
-        let project = format!("eyrie-{}", container.name().to_lowercase().replace('.', "-"));
+        let project = name_project_of(container.name());
         let agent = all.iter().find(|one| one.label("project") == project && one.label("service") == AGENT_NAME);
         let known = agent.and_then(|agent| agent.list_paths("project.working_dir").pop()).filter(|path| path.is_dir());
         let folder = known.map_or_else(|| absolute(Path::new(".")), Ok)?;
@@ -76,12 +76,32 @@ impl Compose {
         Ok(Self { folder, origin, containers: vec![container], is_single: true })
     }
 
-    /// The flag that names the Milvus of an agent's configuration, if that agent is a service.
-    pub fn find_flag(config: &Path) -> Option<String> {
-        let folder = config.parent()?.parent().filter(|folder| folder.join(AGENT_FILE).exists())?;
-        let origin = AgentFolder::inside(folder).read_record().project.unwrap_or_default();
-        let Some(file) = origin.files.first() else { return Some("--compose FILE, or --container NAME".to_owned()) };
-        Some(format!("--compose {}", eyrie_text::shell_word(folder.join(file).as_os_str().as_encoded_bytes())))
+    /// The project whose agent `init` has installed in this folder, if any.
+    ///
+    /// # Errors
+    /// Docker does not respond, or nothing says which Milvus belongs to that agent.
+    pub fn of_folder(folder: &Path) -> Result<Option<Self>> {
+        let folder = absolute(folder)?;
+        if !folder.join(AGENT_FILE).exists() {
+            return Ok(None);
+        }
+        if let Some(file) = AgentFolder::inside(&folder).read_record().project.unwrap_or_default().files.first() {
+            return Self::find(&[folder.join(file)]).map(Some);
+        }
+
+        // Milvus is a single container, or the agent is of a release that has remembered no files.
+        let is_here = |one: &&Container| one.list_paths("project.working_dir").iter().any(|dir| is_same(dir, &folder));
+        let all = Container::list_of_projects()?;
+        let agent = all.iter().filter(is_here).find(|one| one.label("service") == AGENT_NAME);
+        let project = agent.map(|agent| agent.label("project"));
+        let names = docker().run(&["ps", "--all", "--format", "{{.Names}}"])?;
+        let single = names.lines().map(str::trim).find(|name| project == Some(name_project_of(name).as_str()));
+        let of_project = all.iter().find(|one| one.is_milvus() && project == Some(one.label("project")));
+        let Some(name) = single.or(of_project.map(Container::name)) else {
+            let cause = format!("the Milvus of the agent in {} was not found", folder.display());
+            return Err(Error::new(ErrorKind::NotFound, cause).advise("pass --compose FILE, or --container NAME"));
+        };
+        Self::of_container(name).map(Some)
     }
 
     pub(crate) fn choose(files: &[PathBuf], mut all: Vec<Container>, wanted: Option<&str>) -> Result<Self> {
@@ -177,6 +197,11 @@ impl Origin {
         Err(Error::new(ErrorKind::NotFound, cause)
             .advise("restore that file. If the file is no longer needed, create it with the one line `services: {}`"))
     }
+}
+
+/// The project of the agent of a container that was started without Compose.
+fn name_project_of(container: &str) -> String {
+    format!("eyrie-{}", container.to_lowercase().replace('.', "-"))
 }
 
 /// Adds the file that Compose reads without being told.

@@ -223,19 +223,7 @@ impl ComposeSite {
             mount["read_only"] = matches!(access, Access::ReadMilvus | Access::ReadMember(_)).into();
         }
 
-        let mut service = self.agent.definition.clone();
-        remove_fields(
-            &mut service,
-            &["container_name", "ports", "restart", "healthcheck", "depends_on", "profiles", "command"],
-        );
-        if !matches!(access, Access::Archive | Access::ReadMilvus) {
-            // Root can read the agent's secrets, and give new files to the owner of their folder.
-            remove_fields(&mut service, &["cap_drop"]);
-            service["user"] = "0:0".into();
-        }
-        let kept =
-            items(&service["volumes"]).iter().filter(|mount| !added.iter().any(|new| new["target"] == mount["target"]));
-        service["volumes"] = kept.chain(&added).cloned().collect();
+        let mut service = derive_service(&self.agent, &added, !matches!(access, Access::Archive | Access::ReadMilvus));
         service["entrypoint"] = json!(WORKER_COMMAND[..1]);
         service["command"] = json!(WORKER_COMMAND[1..]);
         service["labels"] = json!({RECOVERY_LABEL: self.project.name});
@@ -428,8 +416,26 @@ fn read_store(compose: &Compose, project: &Project, agent: &Service) -> Result<(
     Ok((StoreLayout { members, mount_paths, format }, data))
 }
 
+/// The agent's service without its command, for a container that runs once. `added` replaces mounts with the same target.
+pub(super) fn derive_service(agent: &Service, added: &[Value], is_root: bool) -> Value {
+    let mut service = agent.definition.clone();
+    remove_fields(
+        &mut service,
+        &["container_name", "ports", "restart", "healthcheck", "depends_on", "profiles", "command"],
+    );
+    if is_root {
+        // Root can read the agent's secrets, and give new files to the owner of their folder.
+        remove_fields(&mut service, &["cap_drop"]);
+        service["user"] = "0:0".into();
+    }
+    let kept =
+        items(&service["volumes"]).iter().filter(|mount| !added.iter().any(|new| new["target"] == mount["target"]));
+    service["volumes"] = kept.chain(added).cloned().collect();
+    service
+}
+
 /// The mounts of Milvus that have its queue and its objects.
-fn milvus_mounts(project: &Project) -> Vec<Value> {
+pub(super) fn milvus_mounts(project: &Project) -> Vec<Value> {
     let paths = project.settings.list_data_paths();
     list_distinct(paths.iter().filter_map(|path| project.milvus[0].shared_mount(path)).cloned())
 }

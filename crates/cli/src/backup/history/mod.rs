@@ -31,11 +31,11 @@ use crate::serve::flags::nearest_of;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Common tasks:
-  What was dropped:           eyrie backup history --config eyrie.yaml --kind dropped
-  A large delete:             eyrie backup history --config eyrie.yaml --kind rows.deleted --min-rows 1000
-  One collection, one day:    eyrie backup history --config eyrie.yaml --collection birds --since '1d ago'
-  Watch what happens:         eyrie backup history --config eyrie.yaml --since latest --follow
-  Keys with their values:     eyrie backup history --config eyrie.yaml --prefix /registry/
+  What was dropped:           eyrie history --kind dropped
+  A large delete:             eyrie history --kind rows.deleted --min-rows 1000
+  One collection, one day:    eyrie history --collection birds --since '1d ago'
+  Watch what happens:         eyrie history --since latest --follow
+  Keys with their values:     eyrie history --prefix /registry/
 
 Each time is when the backup received the change. With milvus.queue, inserts and deletes show when they were written.")]
 pub(super) struct History {

@@ -50,7 +50,7 @@ const INCOMPLETE: &str =
 #[derive(clap::Args)]
 #[command(group = clap::ArgGroup::new("milvus").required(true).args(["kubernetes", "compose", "container", "from", "inside"]))]
 #[command(
-    override_usage = "eyrie backup init [OPTIONS] --archive <ADDRESS> <--kubernetes <NAMESPACE/RELEASE>|--compose <FILE>|--container <NAME>|--from <FILE>>"
+    override_usage = "eyrie init [OPTIONS] --archive <ADDRESS> <--from|--container|--compose|--kubernetes> <MILVUS>"
 )]
 #[command(after_help = "\
 For an archive at s3://, the server and the credentials come from the first of:
@@ -59,10 +59,10 @@ For an archive at s3://, the server and the credentials come from the first of:
   3. Milvus's own storage settings. If that server is lost, the archive is lost too.
 The agent gets a copy of the credentials.
 
-  eyrie backup init --kubernetes milvus/my-release --archive s3://backups/milvus
-  eyrie backup init --compose docker-compose.yml --archive /mnt/backups/milvus
-  eyrie backup init --container milvus-standalone --archive /mnt/backups/milvus
-  eyrie backup init --from /milvus/configs/milvus.yaml --archive s3://backups/milvus
+  eyrie init --kubernetes milvus/my-release --archive s3://backups/milvus
+  eyrie init --compose docker-compose.yml --archive /mnt/backups/milvus
+  eyrie init --container milvus-standalone --archive /mnt/backups/milvus
+  eyrie init --from /milvus/configs/milvus.yaml --archive s3://backups/milvus
 
 Exit code: 0 Milvus is protected, 1 an agent is installed but Milvus is not protected yet, 2 no agent was installed or changed.")]
 pub(super) struct Init {

@@ -25,7 +25,7 @@ const SECRET_KEY: &str = "EYRIE_SECRET_KEY";
 #[derive(clap::Args)]
 #[command(after_help = "\
 Common tasks (docs/time-travel.md):
-  Inspect an earlier state:   eyrie backup open --config eyrie.yaml --at 10:42:06
+  Inspect an earlier state:   eyrie backup open --at 10:42:06
   Beside a running etcd:      … --listen-etcd 127.0.0.1:12379 --listen-s3 127.0.0.1:19000
   Continue it later:          … --keep DIR
   Make it the new system:     … --keep DIR --promote s3://new-bucket

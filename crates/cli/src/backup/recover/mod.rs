@@ -5,7 +5,7 @@ mod plain;
 pub(super) mod worker;
 
 use std::io::IsTerminal;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use eyrie_archive::{Period, PointInTime};
@@ -29,16 +29,16 @@ use crate::progress::workers::WorkerOutput;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Common tasks (docs/recover.md has more):
-  Something is lost:       eyrie backup recover
-  On an empty machine:     eyrie backup recover --archive s3://backups/milvus --identity eyrie-backup.key
-  In Kubernetes:           eyrie backup recover --kubernetes milvus/my-release --identity eyrie-backup.key
-  In Compose:              eyrie backup recover --compose docker-compose.yml --identity eyrie-backup.key
-  In a single container:   eyrie backup recover --container milvus-standalone --identity eyrie-backup.key
+  Something is lost:       eyrie recover
+  On an empty machine:     eyrie recover --archive s3://backups/milvus --identity eyrie-backup.key
+  In Kubernetes:           eyrie recover --kubernetes milvus/my-release --identity eyrie-backup.key
+  In Compose:              eyrie recover --compose docker-compose.yml --identity eyrie-backup.key
+  In a single container:   eyrie recover --container milvus-standalone --identity eyrie-backup.key
   Only show the plan:      … --dry-run
   Roll back all of Milvus: … --at 10:42:06
-  Into a new namespace:    eyrie backup recover --kubernetes new/my-release --beside milvus/my-release --identity …
+  Into a new namespace:    eyrie recover --kubernetes new/my-release --beside milvus/my-release --identity …
 
-In Kubernetes and Compose, `recover` needs the agent that `eyrie backup init` installs. It stops and starts Milvus
+In Kubernetes and Compose, `recover` needs the agent that `eyrie init` installs. It stops and starts Milvus
 with your kubectl or docker. Without containers, `recover` prints the commands that start etcd and Milvus.
 
 Exit code: 0 recovered and checked, or nothing is lost; 1 unfinished (run the same command again to continue), or a check
@@ -110,39 +110,55 @@ pub(super) struct Recover {
     output: Output,
 }
 
+/// A site, and how to start the stopped services that a dry run would need.
+type OpenedSite = (Box<dyn Site>, Option<String>);
+
 impl Recover {
     pub(super) async fn run(&self) -> Exit {
-        if self.kubernetes.is_none() && self.compose.is_empty() && self.container.is_none() {
-            if let Some(flag) = self.settings.config_file().and_then(|config| Compose::find_flag(config)) {
-                let error = Error::new(ErrorKind::Unsupported, "the Milvus of this configuration runs in containers");
-                return Err(error.safe("Nothing was changed").advise(format!("pass {flag}"))).or_refuse(self.output);
-            }
-            return self.recover_plain().await.or_refuse(self.output);
+        if let Some(release) = &self.kubernetes {
+            let open = |options: &Options| {
+                let kubectl = Kubectl::new(&release.namespace, self.context.as_deref());
+                Ok((Box::new(KubernetesSite::open(kubectl, &release.name, options.timeout)?) as Box<dyn Site>, None))
+            };
+            return self.recover(open).or_refuse(self.output);
         }
-        self.recover().or_refuse(self.output)
+        match self.find_compose().map_err(|error| error.safe("Nothing was changed")).or_refuse(self.output)? {
+            Some(compose) => self.recover(|_| self.open_compose(compose)).or_refuse(self.output),
+            None => self.recover_plain().await.or_refuse(self.output),
+        }
+    }
+
+    /// The project that the flags name, or the one whose agent has the configuration.
+    fn find_compose(&self) -> Result<Option<Compose>> {
+        if !self.compose.is_empty() || self.container.is_some() {
+            return find_project(&self.compose, self.container.as_deref()).map(Some);
+        }
+        let folder = self.settings.config_file().and_then(|config| config.parent()?.parent());
+        let found = folder.map_or(Ok(None), |folder| Compose::of_folder(&Path::new(".").join(folder)))?;
+        if found.is_some() && (self.data_dir.is_some() || self.settings.has_more_than_config()) {
+            let cause =
+                "the Milvus of this configuration runs in containers, whose agent names its archive and its store";
+            return Err(
+                Error::new(ErrorKind::Unsupported, cause).advise("remove the flags for the archive and the store")
+            );
+        }
+        Ok(found)
+    }
+
+    fn open_compose(&self, compose: Compose) -> Result<OpenedSite> {
+        let mut site = ComposeSite::open(compose)?;
+        let start_advice = if self.dry_run { site.begin_dry_run()? } else { None };
+        Ok((Box::new(site), start_advice))
     }
 
     /// An error means that this command has changed nothing.
-    fn recover(&self) -> Result<i32> {
+    fn recover(&self, open: impl FnOnce(&Options) -> Result<OpenedSite>) -> Result<i32> {
         let mut options = self.options()?;
         if let (true, Ok(key)) = (self.identity.is_empty(), SecretSource::File(KEY_FILE.into()).resolve_keys()) {
             eprintln!("Using the private key in {KEY_FILE}");
             options.keys = Secret::new(key.reveal());
         }
-        let mut start_advice = None;
-        let mut site: Box<dyn Site> = match &self.kubernetes {
-            Some(release) => {
-                let kubectl = Kubectl::new(&release.namespace, self.context.as_deref());
-                Box::new(KubernetesSite::open(kubectl, &release.name, options.timeout)?)
-            }
-            None => {
-                let mut site = ComposeSite::open(find_project(&self.compose, self.container.as_deref())?)?;
-                if self.dry_run {
-                    start_advice = site.begin_dry_run()?;
-                }
-                Box::new(site)
-            }
-        };
+        let (mut site, start_advice) = open(&options)?;
         let output = WorkerOutput::new("recover", self.output);
         let show = |line| output.show(line);
         let mut recovery = Recovery { site: site.as_mut(), options: &options, progress: &show };
