@@ -323,6 +323,8 @@ impl World {
         let files = self.hash_files(&["full", "tail", "index", "objects", "packs"])?;
         let is_known = match &self.oracle.last_probe {
             Some((.., Probe::Failed(_))) if self.damage.is_all_seen() => false,
+            // a snapshot with new users is stored before the record that makes a restore use it
+            Some((.., Probe::Restored(restored))) if restored.content.users != self.source.users => false,
             Some((probed, probed_files, _)) => *probed == point && *probed_files == files,
             None => false,
         };
