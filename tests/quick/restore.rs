@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::assert_says;
 use eyrie_tests::files::files;
 use serde_json::{Value, json};
 
@@ -49,6 +50,20 @@ fn a_plan_has_the_exact_number_of_rows_after_unflushed_deletes() -> Result<()> {
     let plan = milvus.backup("restore --data-dir eyrie-store/data --dry-run")?;
     let birds = plan.lines().find(|line| line.trim().starts_with("birds ")).context("the collection")?;
     assert_eq!(Vec::from_iter(birds.split_whitespace()), ["birds", "47", "rows"], "{plan}");
+    Ok(())
+}
+
+#[test]
+fn beside_a_stopped_store_with_data_only_a_restore_that_would_change_data_is_refused() -> Result<()> {
+    let mut milvus = Installation::unpack("2.5.8-rocksmq")?;
+    milvus.config["milvus"]["queue"] = Value::Null;
+    milvus.replay_with_backups()?;
+    milvus.store.kill9()?;
+
+    let (code, refusal) = milvus.try_backup("restore --data-dir new --into-existing")?;
+    assert_eq!(code, 2, "{refusal}");
+    assert_says!(refusal, "nothing_may_be_lost");
+    assert_says!(milvus.backup("restore --data-dir new --metadata-only")?, "nothing_may_be_lost");
     Ok(())
 }
 

@@ -51,12 +51,19 @@ fn followed(source: &Program) -> Result<()> {
     let second = eyrie.run(&[&["tail"], &to[..], &from].concat());
     let why = second.err().map(|error| error.to_string()).unwrap_or_default();
     assert_says!(why, "has_another_writer");
-    tail.stop()?;
 
+    // `take` waits for the first writer, which stays
+    store.etcdctl(&["put", "first", "2"])?;
+    let revision = store.revision()?;
+    eyrie.run(&[&["take"], &to[..], &from].concat())?;
     let list: Value = serde_json::from_str(&eyrie.run(&["list", "--archive", &archive, "--output", "json"])?)?;
     let stretches = list["timelines"][0]["stretches"].as_array().context("stretches")?;
     ensure!(stretches.len() == 1, "more than one stretch: {list:#}");
     ensure!(stretches[0]["span"]["to"]["revision"].as_i64() >= Some(revision), "{list:#}");
+    store.etcdctl(&["put", "first", "3"])?;
+    tail.wait("recoverable", |news| news["revision"].as_i64() > Some(revision))?;
+    tail.stop()?;
+
     let words = eyrie.run(&["list", "--archive", &archive])?;
     assert_says!(words, "metadata_recoverable");
     ensure!(words.contains(&recipient), "{words}");

@@ -2,25 +2,25 @@
 
 use std::time::{Duration, Instant};
 
-use crate::flush::{self, FlushReport};
-use crate::snapshot::BackupJob;
-use crate::tail::collections::CollectionWrites;
-use crate::tail::run::{RunSummary, Until};
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::{Catalog, Completeness, UnixMillis, Verdict};
 use eyrie_repository::archive::catalog::OpenOptions;
 use eyrie_repository::archive::running_backup::{is_backup_running, request_renewal};
+use eyrie_repository::config::Config;
 use eyrie_repository::limits::{CLOCKS_APART_SECS, WRITER_QUIET};
+use eyrie_repository::receipt::RestoreReceipt;
+use eyrie_repository::source::Source;
 use eyrie_repository::wording::duration;
 use eyrie_repository::{Error, ErrorKind, Result};
 use eyrie_text::{advice, command};
 use futures::future::{BoxFuture, FutureExt};
 
+use crate::flush::{self, FlushReport};
 use crate::limits::{CATCH_UP_POLL, CATCH_UP_RENEWAL_EVERY};
+use crate::snapshot::BackupJob;
+use crate::tail::collections::CollectionWrites;
 use crate::tail::continuity::find_other_history;
-use eyrie_repository::config::Config;
-use eyrie_repository::receipt::RestoreReceipt;
-use eyrie_repository::source::Source;
+use crate::tail::run::{RunSummary, Until};
 
 /// The result of `take`.
 #[derive(Debug)]

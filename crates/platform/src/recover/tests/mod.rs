@@ -306,6 +306,13 @@ fn a_healthy_milvus_is_rolled_back_only_with_at() {
 }
 
 #[test]
+fn a_rollback_names_the_keys_of_other_programs() {
+    let mut site = FakeSite::new(Ok(Live { other_keys: [("/filer/".into(), 12)].into(), ..healthy() }));
+    let report = site.recover(&options(Some("7"))).unwrap().unwrap();
+    assert_says!(report.warnings[0], "other_programs", "/filer/ (12 keys)");
+}
+
+#[test]
 fn a_silent_store_is_replaced_only_if_its_majority_has_no_data() {
     let site = |members_with_data| FakeSite { members_with_data, ..FakeSite::new(Err("no response".into())) };
     assert_says!(site(2).refusal(&options(None)), "members_with_data", 2, 3);
