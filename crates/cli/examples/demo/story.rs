@@ -28,7 +28,7 @@ pub(crate) fn show(terminal: &mut Terminal, milvus: &Milvus) -> Result<()> {
     api.flush(terminal, FLUSHED_ROWS)?;
     api.confirm(terminal, 0..FLUSHED_ROWS)?;
     terminal.remark(&format!("An application inserts {FLUSHED_ROWS} rows into the collection `{COLLECTION}`."))?;
-    let init = "eyrie backup init --from configs/milvus.yaml --archive ./archive";
+    let init = "eyrie init --from configs/milvus.yaml --archive ./archive";
     terminal.show(init, &["Drill", "Milvus is protected"])?;
 
     terminal.heading("2. Undo a mistake")?;
@@ -53,7 +53,7 @@ pub(crate) fn show(terminal: &mut Terminal, milvus: &Milvus) -> Result<()> {
     terminal.remark(&format!("{seconds:.1} seconds later, Milvus, the store and the backup's agent get `kill -9`."))?;
     terminal.destroy(&[milvus::DATA, STORE])?;
     terminal.show(
-        "eyrie backup recover --yes",
+        "eyrie recover --yes",
         &["A restore is needed", "Restored", &format!("  {COLLECTION}"), "  Some counts"],
     )?;
 
@@ -77,7 +77,7 @@ pub(crate) fn show(terminal: &mut Terminal, milvus: &Milvus) -> Result<()> {
 /// Types the command that `history` proposes.
 fn undo(terminal: &mut Terminal) -> Result<()> {
     let this_century = "20";
-    let history = format!("eyrie backup history --collection {COLLECTION} --kind rows");
+    let history = format!("eyrie history --collection {COLLECTION} --kind rows");
     let history = terminal.show(&history, &[this_century, "To undo", "  eyrie backup undo"])?;
     let proposal = history.lines().map(str::trim).find(|line| line.starts_with("eyrie backup undo"));
     let proposal = proposal.with_context(|| format!("`history` proposes no undo:\n{history}"))?;
