@@ -93,6 +93,9 @@ pub struct BucketConfig {
     /// Large files of a folder are read without the page cache. For callers with a cache of their own; not a setting.
     #[serde(skip)]
     pub bypass_page_cache: bool,
+    /// For a folder: the users who may read the folder may also read new objects. Otherwise only their owner may.
+    #[serde(skip)]
+    pub inherits_readers: bool,
     /// A versioned bucket of S3 is read as it was at this time, and can't be changed. Not a setting.
     #[serde(skip)]
     pub as_of: Option<SystemTime>,
@@ -150,7 +153,7 @@ impl Bucket {
         let wrong = |fault: StoreError| fault.at(&config.url.to_string(), Action::Open, "");
         config.check().map_err(wrong)?;
         let body: Arc<dyn ObjectStore> = match (&config.url, config.as_of) {
-            (BucketUrl::File(path), _) => Arc::new(Folder::new(path, config.bypass_page_cache)),
+            (BucketUrl::File(path), _) => Arc::new(Folder::new(path, config)),
             (BucketUrl::Memory { bucket, .. }, _) => Arc::new(memory_named(bucket)),
             (BucketUrl::S3 { bucket, .. }, Some(at)) => Arc::new(EarlierState::new(config, bucket, at).map_err(wrong)?),
             (BucketUrl::S3 { bucket, .. }, None) => Arc::new(S3::new(config, bucket).map_err(wrong)?),
@@ -189,6 +192,7 @@ impl BucketConfig {
             kms_key: None,
             format: None,
             bypass_page_cache: false,
+            inherits_readers: false,
             as_of: None,
         }
     }

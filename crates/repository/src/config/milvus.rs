@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use eyrie_archive::Period;
 pub use eyrie_message_queue::QueueConfig;
 use eyrie_milvus_backup::config::{MilvusSettings, Tls};
-use eyrie_object_storage::bucket::{BucketConfig, SecretSource};
+use eyrie_object_storage::bucket::{BucketConfig, BucketUrl, SecretSource};
 use reqwest::Url;
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +24,7 @@ pub struct MilvusSection {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub root: Option<String>,
     /// Milvus's bucket, without its `minio.rootPath`; for local storage, `file://` and `localStorage.path`.
+    #[serde(deserialize_with = "read_bucket")]
     pub bucket: BucketConfig,
     /// Milvus's `minio.rootPath`; ignored for local storage.
     #[serde(default = "root_path")]
@@ -181,6 +182,12 @@ impl MilvusSection {
         let host = url.host_str().filter(|host| !host.is_empty()).ok_or_else(malformed)?;
         Ok(ApiAddress { host: host.to_owned(), port: url.port().unwrap_or(PORT_DEFAULT), has_tls })
     }
+}
+
+/// The agent may be another user than Milvus, and must be able to read what a repair has written for Milvus.
+fn read_bucket<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<BucketConfig, D::Error> {
+    let bucket: BucketConfig = Deserialize::deserialize(deserializer)?;
+    Ok(BucketConfig { inherits_readers: matches!(bucket.url, BucketUrl::File(_)), ..bucket })
 }
 
 #[cfg(test)]

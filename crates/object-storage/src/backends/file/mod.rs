@@ -26,6 +26,7 @@ use futures::{FutureExt, Stream, StreamExt};
 use rustix::fs::FileType;
 
 use self::safe_open::{ParentDir, errno_fault};
+use crate::bucket::BucketConfig;
 use crate::key::{Key, no_path};
 use crate::limits::BUFFER_BYTES;
 use crate::object_store::{ByteRange, Listed, ObjectReader, ObjectStore, Parts, Stat};
@@ -36,11 +37,13 @@ use crate::{ErrorKind, buffer_pool};
 pub(crate) struct Folder {
     root: Arc<PathBuf>,
     bypass_cache: bool,
+    inherits_readers: bool,
 }
 
 impl Folder {
-    pub(crate) fn new(root: &Path, bypass_cache: bool) -> Self {
-        Self { root: Arc::new(root.to_owned()), bypass_cache }
+    pub(crate) fn new(root: &Path, config: &BucketConfig) -> Self {
+        let BucketConfig { bypass_page_cache: bypass_cache, inherits_readers, .. } = *config;
+        Self { root: Arc::new(root.to_owned()), bypass_cache, inherits_readers }
     }
 
     /// Runs `work` on a thread that may block.
@@ -94,8 +97,9 @@ impl ObjectStore for Folder {
     }
 
     async fn put(&self, key: &Key, bytes: Bytes) -> Result<(), StoreError> {
+        let inherits_readers = self.inherits_readers;
         self.blocking(key, move |root, key| {
-            let mut temporary = ParentDir::make(root, key)?.temporary()?;
+            let mut temporary = ParentDir::make(root, key, inherits_readers)?.temporary()?;
             temporary.write(&bytes)?;
             temporary.replace()
         })
@@ -103,8 +107,9 @@ impl ObjectStore for Folder {
     }
 
     async fn create(&self, key: &Key, bytes: Bytes) -> Result<bool, StoreError> {
+        let inherits_readers = self.inherits_readers;
         self.blocking(key, move |root, key| {
-            let parent_dir = ParentDir::make(root, key)?;
+            let parent_dir = ParentDir::make(root, key, inherits_readers)?;
             if parent_dir.is_taken()? {
                 return Ok(false);
             }
@@ -116,8 +121,9 @@ impl ObjectStore for Folder {
     }
 
     async fn write(&self, key: &Key) -> Result<Box<dyn Parts>, StoreError> {
-        self.blocking(key, |root, key| {
-            let temporary = ParentDir::make(root, key)?.temporary()?;
+        let inherits_readers = self.inherits_readers;
+        self.blocking(key, move |root, key| {
+            let temporary = ParentDir::make(root, key, inherits_readers)?.temporary()?;
             Ok(Box::new(FileParts { temporary: Some(temporary) }) as Box<dyn Parts>)
         })
         .await

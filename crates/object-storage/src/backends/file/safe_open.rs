@@ -22,11 +22,16 @@ const NOT_AN_OBJECT: &str = "this is a symbolic link, a folder or a device, not 
 /// Backups are readable by their owner only.
 const FILE_MODE: Mode = Mode::from_raw_mode(0o600);
 const FOLDER_MODE: Mode = Mode::from_raw_mode(0o700);
+/// The bits that let other users read a file, and read and pass a folder.
+const FILE_READERS: Mode = Mode::from_raw_mode(0o044);
+const FOLDER_READERS: Mode = Mode::from_raw_mode(0o055);
 
 /// The open parent folder of an object, with the object's file name.
 pub(super) struct ParentDir {
     folder: OwnedFd,
     name: String,
+    /// What other users may do with new files and folders.
+    readers: Mode,
 }
 
 /// A temporary file that is being written. It is removed on drop.
@@ -46,15 +51,17 @@ impl ParentDir {
         for part in folders {
             folder = open_folder(&folder, part)?;
         }
-        Ok(Self { folder, name: name.to_owned() })
+        Ok(Self { folder, name: name.to_owned(), readers: Mode::empty() })
     }
 
     /// Opens the parent folder of an object to be written. Missing folders are created durably.
-    pub(super) fn make(root: &Path, key: &Key) -> Result<Self, StoreError> {
+    pub(super) fn make(root: &Path, key: &Key, inherits_readers: bool) -> Result<Self, StoreError> {
+        let nearest = root.ancestors().filter(|_| inherits_readers).find_map(|above| fs::stat(above).ok());
+        let readers = nearest.map_or(Mode::empty(), |stat| Mode::from_raw_mode(stat.st_mode) & FOLDER_READERS);
         let (folders, name) = split(key);
         let mut folder = match open_root(root) {
             Ok(root) => root,
-            Err(fault) if fault.kind == ErrorKind::NotFound => make_root(root)?,
+            Err(fault) if fault.kind == ErrorKind::NotFound => make_root(root, FOLDER_MODE | readers)?,
             Err(fault) => return Err(fault),
         };
         for part in folders {
@@ -63,14 +70,14 @@ impl ParentDir {
                     spelling::must_be_exact(&folder, part)?;
                     below
                 }
-                Err(fault) if fault.kind == ErrorKind::NotFound => make_folder(&folder, part)?,
+                Err(fault) if fault.kind == ErrorKind::NotFound => make_folder(&folder, part, FOLDER_MODE | readers)?,
                 Err(fault) => return Err(fault),
             };
             // also an existing one, which a killed or concurrent writer may have created
             inherit_owner(&below, &folder);
             folder = below;
         }
-        Ok(Self { folder, name: name.to_owned() })
+        Ok(Self { folder, name: name.to_owned(), readers })
     }
 
     /// Opens the object for reading.
@@ -113,7 +120,8 @@ impl ParentDir {
         let chance = RandomState::new().hash_one(&self.name);
         let name = format!("{TEMPORARY_PREFIX}{}-{chance:016x}", std::process::id());
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let file = fs::openat(&self.folder, name.as_str(), flags, FILE_MODE).map_err(write_fault)?;
+        let mode = FILE_MODE | (self.readers & FILE_READERS);
+        let file = fs::openat(&self.folder, name.as_str(), flags, mode).map_err(write_fault)?;
         inherit_owner(&file, &self.folder);
         Ok(Temporary { parent_dir: self, file: File::from(file), name, is_there: true })
     }
@@ -141,7 +149,7 @@ impl Temporary {
     /// Renames the file to the object's name, replacing an existing object, and makes this durable.
     pub(super) fn replace(mut self) -> Result<(), StoreError> {
         sync(&self.file)?;
-        let ParentDir { folder, name } = &self.parent_dir;
+        let ParentDir { folder, name, .. } = &self.parent_dir;
         // Most names are free. An existing one must match exactly, even on a case-insensitive file system.
         if fs::renameat_with(folder, self.name.as_str(), folder, name.as_str(), RenameFlags::NOREPLACE).is_err() {
             spelling::must_be_exact(folder, name)?;
@@ -154,7 +162,7 @@ impl Temporary {
     /// Renames the file to the object's name durably. Returns `false` if the name exists.
     pub(super) fn take_free_name(mut self) -> Result<bool, StoreError> {
         sync(&self.file)?;
-        let ParentDir { folder, name } = &self.parent_dir;
+        let ParentDir { folder, name, .. } = &self.parent_dir;
         let named = match fs::renameat_with(folder, self.name.as_str(), folder, name.as_str(), RenameFlags::NOREPLACE) {
             Ok(()) => {
                 self.is_there = false;
@@ -235,8 +243,8 @@ fn split(key: &Key) -> (impl Iterator<Item = &str>, &str) {
 }
 
 /// Creates a subfolder durably and opens it.
-fn make_folder(folder: &OwnedFd, part: &str) -> Result<OwnedFd, StoreError> {
-    match fs::mkdirat(folder, part, FOLDER_MODE) {
+fn make_folder(folder: &OwnedFd, part: &str, mode: Mode) -> Result<OwnedFd, StoreError> {
+    match fs::mkdirat(folder, part, mode) {
         Ok(()) => {}
         // Another thread created it, or a file has this name.
         Err(Errno::EXIST) => {
@@ -257,9 +265,13 @@ fn make_folder(folder: &OwnedFd, part: &str) -> Result<OwnedFd, StoreError> {
 }
 
 /// Creates the root and its missing ancestors durably.
-fn make_root(root: &Path) -> Result<OwnedFd, StoreError> {
+fn make_root(root: &Path, mode: Mode) -> Result<OwnedFd, StoreError> {
     use std::os::unix::fs::DirBuilderExt;
-    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(root).map_err(|error| super::io_fault(&error))?;
+    std::fs::DirBuilder::new()
+        .recursive(true)
+        .mode(mode.as_raw_mode())
+        .create(root)
+        .map_err(|error| super::io_fault(&error))?;
     for above in root.ancestors().skip(1).take_while(|above| !above.as_os_str().is_empty()) {
         // Ancestors that can't be opened existed before.
         let Ok(above) = open_root(above) else { break };

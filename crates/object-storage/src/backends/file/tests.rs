@@ -79,6 +79,22 @@ async fn a_missing_folder_is_not_an_empty_one() {
 }
 
 #[tokio::test]
+async fn a_folder_that_others_read_gets_objects_that_they_can_read_only_on_request() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::set_permissions(dir.path(), std::fs::Permissions::from_mode(0o750)).unwrap();
+    let mode = |path: &str| std::fs::metadata(dir.path().join(path)).unwrap().permissions().mode() & 0o777;
+    // what this process's umask leaves
+    std::fs::create_dir(dir.path().join("usual")).unwrap();
+    let allowed = mode("usual");
+
+    for (inherits_readers, folder, modes) in [(true, "shared", [0o750, 0o640]), (false, "private", [0o700, 0o600])] {
+        let config = BucketConfig { inherits_readers, ..BucketConfig::new(BucketUrl::File(dir.path().into())) };
+        Bucket::open(&config).unwrap().put(&format!("{folder}/a"), "x").await.unwrap();
+        assert_eq!([mode(folder), mode(&format!("{folder}/a"))], modes.map(|mode| mode & allowed));
+    }
+}
+
+#[tokio::test]
 async fn only_the_owner_reads_and_empty_folders_go() {
     let (dir, bucket) = folder();
     bucket.put("a/b/c", "x").await.unwrap();
