@@ -47,6 +47,18 @@ fn a_store_that_cannot_be_read_is_unknown_and_never_ok() -> Result<()> {
 }
 
 #[test]
+fn a_milvus_that_does_not_respond_is_not_called_well() -> Result<()> {
+    let mut milvus = protect()?;
+    let api = std::net::TcpListener::bind("127.0.0.1:0")?;
+    milvus.config["milvus"]["address"] = api.local_addr()?.to_string().into();
+    assert_eq!(ask(&milvus)?, (0, "yes yes yes".into()));
+
+    drop(api);
+    assert_eq!(ask(&milvus)?, (2, "yes yes unknown".into()));
+    Ok(())
+}
+
+#[test]
 fn damage_of_the_archive_fails_every_judge_until_it_is_repaired_and_says_nothing_about_milvus() -> Result<()> {
     let milvus = protect()?;
     let judges = [&format!("check {ANY_AGE}"), "list", "verify", "drill"];

@@ -55,6 +55,8 @@ impl Commands {
     /// The same, if the caller knows whether the command needs the private key.
     pub(crate) fn line_with_key(&self, words: &str, needs_key: bool) -> String {
         let identity = if needs_key { format!(" --identity {}", self.identity) } else { String::new() };
+        let is_main = |rest: &&str| eyrie_text::MAIN_COMMANDS.contains(&rest.split(' ').next().unwrap_or_default());
+        let words = words.strip_prefix("backup ").filter(is_main).unwrap_or(words);
         format!("{} {words} --config {}{identity}", self.program, self.config)
     }
 

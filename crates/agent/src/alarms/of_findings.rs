@@ -100,7 +100,7 @@ impl AlarmContext<'_> {
             // `damaged` has one alarm for all damage, and `metadata_only` is that of the last
             Finding::CatalogDamaged(_) | Finding::FilesDamaged(_) | Finding::ObjectsNotArchived => None,
             // only commands gather this evidence
-            Finding::FilesUnchecked(_) | Finding::RowsBehind(_) | Finding::Store(_) => None,
+            Finding::FilesUnchecked(_) | Finding::RowsBehind(_) | Finding::MilvusSilent(_) | Finding::Store(_) => None,
         }
     }
 

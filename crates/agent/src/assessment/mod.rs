@@ -18,6 +18,7 @@ use eyrie_repository::config::Config;
 
 pub use self::examination::Examination;
 pub use self::place::{SharedPlace, is_same_server};
+pub use self::store::find_silent_milvus;
 pub(crate) use self::store::find_store_fault;
 pub use self::summary::{AgentState, ReplicaCopy, ShownFinding, ShownWarning, Situation, Summary};
 pub use self::words::{Advisor, describe, quote};

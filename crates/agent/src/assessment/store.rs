@@ -1,12 +1,14 @@
-//! Finds out whether the configured store is the one whose history the archive has.
+//! Finds out whether the configured store is the one whose history the archive has, and whether Milvus runs on it.
 
+use async_recursion::async_recursion as boxed;
 use eyrie_archive::Catalog;
-use eyrie_archive::assessment::StoreFault;
+use eyrie_archive::assessment::{Finding, StoreFault};
 use eyrie_capture::tail::continuity::find_other_history;
 use eyrie_repository::config::Config;
 use eyrie_repository::receipt::RestoreReceipt;
 use eyrie_repository::source::Source;
 use eyrie_repository::{Archive, Result};
+use eyrie_restore::live::RunningMilvus;
 
 use crate::limits::STORE_READ_LIMIT;
 
@@ -40,4 +42,11 @@ async fn compare(config: &Config, catalog: &Catalog, has_marker: bool) -> Result
     } else {
         find_other_history(&source, line).await?.map(StoreFault::Replaced)
     })
+}
+
+/// Whether the Milvus of `milvus.address` is silent. Its data says nothing about that, and its sessions outlive a crash.
+#[boxed]
+pub async fn find_silent_milvus(config: &Config) -> Option<Finding> {
+    let milvus = config.milvus.as_ref().filter(|milvus| milvus.address.is_some())?;
+    RunningMilvus(milvus).connect().await.err().map(Finding::MilvusSilent)
 }

@@ -64,9 +64,10 @@ pub fn describe(finding: &Finding) -> String {
             format!("a restore may lose inserts or deletes that are older than {limit} (--max-row-age)")
         }
         Finding::MilvusMoved(how) => format!("Milvus has moved, and its new data is NOT backed up: {how}"),
+        Finding::MilvusSilent(why) => format!("Milvus does not respond ({why})"),
         Finding::Replica { name, fault } => describe_replica(name, fault),
         Finding::Store(fault) => describe_store(fault),
-        Finding::SourceLost { .. } => "the source has lost most of its data".into(),
+        Finding::SourceLost { .. } => "most of the data in etcd is gone".into(),
         Finding::CollectionsUnnamed(ids) => format!(
             "Milvus has kept writing to a collection (ID {}) whose key was deleted from etcd. The next start of Milvus \
              loses this collection, and a restore would be missing its later rows",
@@ -109,6 +110,10 @@ impl Advisor {
             }
             Finding::DrillFailed(drill) => advise_on_drill(&drill.what),
             Finding::MilvusMoved(_) => MOVED_ADVICE.into(),
+            Finding::MilvusSilent(_) => format!(
+                "start Milvus, or correct `milvus.address`. If Milvus does not start, run {}, which finds out what is lost",
+                quote(command!("recover"))
+            ),
             Finding::Replica { name, fault } => advise_on_replica(name, fault, self.is_backup_running),
             Finding::Store(fault) => advise_on_store(fault),
             Finding::BucketDamaged(_) => {
@@ -118,8 +123,10 @@ impl Advisor {
                 )
             }
             Finding::SourceLost { loss, .. } => format!(
-                "{loss}. To get that data back, run {}. If the loss was intended, run {}",
+                "{loss}. To get that data back, run {}. If clients have dropped collections, {} shows how to restore them \
+                 without a stop. If the loss was intended, run {}",
                 quote(command!("recover --timeline {} --at {}", loss.timeline, format_at(loss.at()))),
+                quote(command!("history")),
                 quote(command!("acknowledge"))
             ),
             Finding::CollectionsUnnamed(_) => format!("{UNNAMED_ADVICE} {}", quote(command!("acknowledge"))),
@@ -273,19 +280,15 @@ fn advise_on_replica(name: &str, fault: &ReplicaFault, is_backup_running: bool) 
 
 fn describe_store(fault: &StoreFault) -> String {
     match fault {
-        StoreFault::NotConfigured => "Milvus was not examined, because no configuration names its store".into(),
+        StoreFault::NotConfigured => "Milvus was not examined, because no configuration names its etcd".into(),
         StoreFault::NotCompared => "Milvus was not examined, because there is no archive to compare it with".into(),
-        StoreFault::Unreadable(cause) => format!("the metadata store cannot be read: {cause}"),
-        StoreFault::RestoreNotFollowed => {
-            "the metadata store was restored, and has not been backed up or verified since".into()
-        }
-        StoreFault::NotTheRestored => {
-            "Milvus was restored, but the running metadata store is not the restored one (the \
+        StoreFault::Unreadable(cause) => format!("etcd cannot be read: {cause}"),
+        StoreFault::RestoreNotFollowed => "etcd was restored, and has not been backed up or verified since".into(),
+        StoreFault::NotTheRestored => "Milvus was restored, but the running etcd is not the restored one (the \
                                        restore's receipt is missing)"
-                .into()
-        }
-        StoreFault::Older => "the metadata store has older data than the archive".into(),
-        StoreFault::Replaced(cause) => format!("the metadata store has other data than the archive: {cause}"),
+            .into(),
+        StoreFault::Older => "etcd has older data than the archive".into(),
+        StoreFault::Replaced(cause) => format!("etcd has other data than the archive: {cause}"),
         StoreFault::Unhealthy(problem) => problem.clone(),
     }
 }
@@ -299,17 +302,17 @@ fn advise_on_store(fault: &StoreFault) -> String {
         }
         StoreFault::NotCompared => "`eyrie doctor` examines Milvus without an archive".into(),
         StoreFault::Unreadable(_) => {
-            format!("check that the store is running, and reachable from here. If its data is lost, run {recover}")
+            format!("check that etcd is running, and reachable from here. If its data is lost, run {recover}")
         }
         StoreFault::RestoreNotFollowed => format!(
-            "start the metadata store and the agent, or run {take} if you use no agent. If etcd runs inside Milvus, \
+            "start etcd and the agent, or run {take} if you use no agent. If etcd runs inside Milvus, \
              start Milvus"
         ),
-        StoreFault::NotTheRestored => "do not start Milvus yet. Stop this metadata store, and start it on the data \
+        StoreFault::NotTheRestored => "do not start Milvus yet. Stop this etcd, and start it on the data \
                                        directory that the restore has written"
             .into(),
         StoreFault::Older | StoreFault::Replaced(_) => format!(
-            "do not start Milvus on this store, and check its data directory and its address. If the data is lost, run \
+            "do not start Milvus on this etcd, and check its data directory and its address. If the data is lost, run \
              {recover}. If you have restored an earlier state on purpose, start the agent, or run {take}"
         ),
         StoreFault::Unhealthy(_) => "run `eyrie doctor`, which names the command that helps".into(),

@@ -55,6 +55,8 @@ pub enum Finding {
     RowsBehind(Period),
     /// Milvus uses another store, bucket or queue than the backup, as this text says.
     MilvusMoved(String),
+    /// Nothing accepts connections at Milvus's address, as this text says.
+    MilvusSilent(String),
     /// A replica does not have what the archive has.
     Replica {
         /// Its name in the configuration.
@@ -230,6 +232,7 @@ impl Finding {
             Self::Replica { .. } => &[(History, No)],
             Self::SourceLost { has_no_point: true, .. } => &[(Restore, No), (Milvus, No)],
             Self::Store(StoreFault::NotConfigured | StoreFault::NotCompared | StoreFault::Unreadable(_))
+            | Self::MilvusSilent(_)
             | Self::QueueGap { .. }
             | Self::WritesUnconfirmed(WriteCheck { state: CheckState::Unknown, .. }) => &[(Milvus, Unknown)],
             Self::Store(_)
@@ -276,6 +279,7 @@ impl Finding {
             Self::BucketDamaged(_) => Subject::Bucket,
             Self::WritesUnconfirmed(_) | Self::QueueGap { .. } => Subject::Queue,
             Self::MilvusMoved(_)
+            | Self::MilvusSilent(_)
             | Self::SourceLost { .. }
             | Self::CollectionsUnnamed(_)
             | Self::SegmentFaults { .. } => Subject::Milvus,
@@ -288,7 +292,9 @@ impl Finding {
             Self::FilesDamaged(files) => files.depth,
             Self::FilesUnchecked(_) | Self::BucketDamaged(_) => EvidenceDepth::Verification,
             Self::DrillFailed(_) | Self::KeyUnknown => EvidenceDepth::Drill,
-            Self::MilvusMoved(_) | Self::Replica { .. } | Self::Store(_) => EvidenceDepth::Lookup,
+            Self::MilvusMoved(_) | Self::MilvusSilent(_) | Self::Replica { .. } | Self::Store(_) => {
+                EvidenceDepth::Lookup
+            }
             _ => EvidenceDepth::Catalog,
         }
     }

@@ -49,6 +49,13 @@ impl Assessment {
         judge.questions().iter().map(|question| self.answers.get(*question)).max().unwrap_or(Answer::Yes)
     }
 
+    /// The assessment with findings that depend on no limit.
+    #[must_use]
+    pub fn with(mut self, further: impl IntoIterator<Item = Finding>) -> Self {
+        self.findings.extend(further);
+        Self { answers: Answers::of(&self.findings), ..self }
+    }
+
     /// The findings that keep the answer for `judge` from being yes.
     pub fn findings_for(&self, judge: Judge) -> impl Iterator<Item = &Finding> {
         self.findings.iter().filter(move |finding| finding.concerns(judge))

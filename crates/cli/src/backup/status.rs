@@ -1,6 +1,6 @@
 //! `status`: are we safe?
 
-use eyrie_agent::assessment::{Examination, SharedPlace, Situation, Summary};
+use eyrie_agent::assessment::{Examination, SharedPlace, Situation, Summary, find_silent_milvus};
 use eyrie_archive::UnixMillis;
 use eyrie_archive::assessment::{Finding, Judge, StoreFault, assess};
 use serde_json::json;
@@ -35,6 +35,7 @@ impl Status {
             examination.add_agent(&config).await;
         }
         let assessment = assess(&examination.evidence, &self.ages.limits(&config), now);
+        let assessment = assessment.with(find_silent_milvus(&config).await);
 
         let catalog = examination.catalog();
         let verdict = match catalog {

@@ -6,7 +6,8 @@ use axum::Extension;
 use axum::response::IntoResponse;
 use axum::response::sse::{Event, Sse};
 use eyrie_agent::alarms::{Health, ReplicaStatus};
-use eyrie_agent::assessment::{Advisor, AgentState, ReplicaCopy, Situation, Summary};
+use eyrie_agent::assessment::{Advisor, AgentState, ReplicaCopy, Situation, Summary, find_silent_milvus};
+use eyrie_archive::assessment::Finding;
 use eyrie_archive::{Catalog, KeysNeeded};
 use eyrie_basics::UnixMillis;
 use eyrie_repository::archive::running_backup::is_backup_running;
@@ -67,6 +68,7 @@ async fn describe(shared: &Shared, role: Role) -> Json {
 }
 
 async fn describe_with_ids(shared: &Shared, role: Role) -> Json {
+    let silence = find_silent_milvus(&shared.config).await;
     let known = shared.archive.known().await;
     let catalog = known.catalog();
     let health = shared.monitor.status.health();
@@ -111,7 +113,7 @@ async fn describe_with_ids(shared: &Shared, role: Role) -> Json {
         "role": role,
         "protection": alarms.first().cloned().unwrap_or_else(without_alarm),
         "alarms": alarms,
-        "status": summarize(shared, catalog, &health),
+        "status": summarize(shared, catalog, &health, silence),
         "rpo_ms": health.rows_rpo_ms.or(health.metadata_rpo_ms),
         "rows_rpo_ms": health.rows_rpo_ms,
         "metadata_rpo_ms": health.metadata_rpo_ms,
@@ -133,7 +135,7 @@ async fn describe_with_ids(shared: &Shared, role: Role) -> Json {
 }
 
 /// What `eyrie status` shows, from the evidence of this process.
-fn summarize(shared: &Shared, catalog: Option<&Catalog>, health: &Health) -> Summary {
+fn summarize(shared: &Shared, catalog: Option<&Catalog>, health: &Health, silence: Option<Finding>) -> Summary {
     let is_running = catalog.is_some_and(is_backup_running) || shared.monitor.status.now().running;
     let agent = match catalog {
         _ if is_running => AgentState::Running,
@@ -152,7 +154,7 @@ fn summarize(shared: &Shared, catalog: Option<&Catalog>, health: &Health) -> Sum
         config: &shared.config,
         catalog,
         protection: health.protection.as_ref(),
-        assessment: &health.assessment,
+        assessment: &health.assessment.clone().with(silence),
         replicas: health.replicas.iter().map(copy).collect(),
         agent,
         // the banner shows them

@@ -71,7 +71,11 @@ impl RunningMilvus<'_> {
         self.connect().await.is_ok() && self.get("/healthz").await.is_some_and(|body| body == b"OK")
     }
 
-    async fn connect(&self) -> Result<(), String> {
+    /// Opens a connection to its API, and closes it.
+    ///
+    /// # Errors
+    /// Nothing accepts the connection, for this reason.
+    pub async fn connect(&self) -> Result<(), String> {
         let (host, port) = self.0.host_and_port().ok_or("`milvus.address` is not set")?;
         match timeout(MILVUS_PROBE_LIMIT, TcpStream::connect(format!("{host}:{port}"))).await {
             Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => {
