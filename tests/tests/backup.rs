@@ -52,6 +52,10 @@ fn followed(source: &Program) -> Result<()> {
     let why = second.err().map(|error| error.to_string()).unwrap_or_default();
     assert_says!(why, "has_another_writer");
 
+    let stranger = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
+    let for_stranger = eyrie.run(&[&["take", "--recipient", stranger], &to[..], &from].concat());
+    ensure!(for_stranger.is_err_and(|error| error.to_string().contains(stranger)), "nothing is encrypted for that key");
+
     // `take` waits for the first writer, which stays
     store.etcdctl(&["put", "first", "2"])?;
     let revision = store.revision()?;

@@ -57,6 +57,7 @@ const REPOSITORY_ORDER: &[&[&str]] = &[
 ];
 const CAPTURE_ORDER: &[&[&str]] = &[
     &["lib"],
+    &["take"],
     &["flush"],
     &["tail", "snapshot", "shard", "rows", "write_checks"],
     &["maintenance"],

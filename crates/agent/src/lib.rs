@@ -13,7 +13,7 @@
 //! Each line uses only those below it:
 //!
 //! ```text
-//! recovery           the tasks of `eyrie backup recover`
+//! recovery           the tasks of `eyrie recover`
 //! all other files    the agent
 //! drill              proves that the archive can be restored
 //! ```

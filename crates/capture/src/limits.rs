@@ -265,6 +265,10 @@ pub(crate) const REVISIONS_BEHIND_MAX: usize = 100_000;
 /// Records that a verification holds in memory. It always reads the newest of them: four checkpoints' worth.
 pub(crate) const RECORDS_AT_ONCE: usize = 2048;
 
+/// Time for which a command that also works without the present waits for it. A running backup needs about five seconds.
+pub(crate) const CATCH_UP_BRIEF_LIMIT: Duration = Duration::from_secs(10);
+/// Milvus saves its clock three seconds ahead, and so at least once in this time, even under load.
+pub(crate) const MILVUS_CLOCK_AHEAD_MAX: Duration = Duration::from_secs(8);
 /// Pause between two readings of the catalog while `take` waits for a running backup.
 pub(crate) const CATCH_UP_POLL: Duration = Duration::from_millis(250);
 /// Interval at which `take` then asks for a new mark of the row log: beside an idle Milvus, a backup records only two a minute.

@@ -89,7 +89,7 @@ impl Worker {
         let mut live = Live {
             collections: collections.iter().map(collection).collect(),
             roots: store.roots.clone(),
-            other_keys: store.count_other_keys(),
+            other_keys: store.count_other_keys(&self.order.root),
             is_running: store.is_milvus_running(),
             has_other_collections,
             has_row_log: row_log.is_some_and(|log| log.gap.is_none() && log.until_ms.is_some()),

@@ -86,13 +86,21 @@ impl LiveStore {
         self.keys.revision
     }
 
-    /// The keys of other programs, counted by the first part of their names.
-    pub(super) fn count_other_keys(&self) -> BTreeMap<String, u64> {
+    /// The keys of other programs, counted by the first part of their names. On an emptied store, only the
+    /// configured `own_root` tells Milvus's first keys from those of others.
+    pub(super) fn count_other_keys(&self, own_root: &str) -> BTreeMap<String, u64> {
         let is_below = |key: &str, root: &str| key.strip_prefix(root).is_some_and(|rest| rest.starts_with('/'));
         let mut counts = BTreeMap::new();
         for (key, _) in self.keys.iter() {
             let key = String::from_utf8_lossy(key);
-            if !self.roots.iter().map(String::as_str).chain(NOT_OTHER_PROGRAMS).any(|root| is_below(&key, root)) {
+            if !self
+                .roots
+                .iter()
+                .map(String::as_str)
+                .chain([own_root])
+                .chain(NOT_OTHER_PROGRAMS)
+                .any(|root| is_below(&key, root))
+            {
                 let end = key.match_indices('/').find(|(at, _)| *at > 0).map_or(key.len(), |(at, _)| at + 1);
                 *counts.entry(key[..end].to_owned()).or_default() += 1;
             }

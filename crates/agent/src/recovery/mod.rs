@@ -1,4 +1,4 @@
-//! The rules and the data work of `eyrie backup recover`.
+//! The rules and the data work of `eyrie recover`.
 //!
 //! ```text
 //! worker    executes one task; `examine` is the first

@@ -70,7 +70,7 @@ pub async fn check_store_is_reached_or_lost(
                 if (replaces_queue || starts_milvus)
                     && does_clock_advance(config, state.choose_root(config), store).await?
                 {
-                    if replaces_queue || !is_dry_run && state.loss.is_none() {
+                    if !is_dry_run && (replaces_queue || state.loss.is_none()) {
                         return Err(refuse_running_milvus());
                     }
                     if is_dry_run {
@@ -90,15 +90,24 @@ pub async fn check_store_is_reached_or_lost(
     };
 
     let signs = SignsOfLife { listener, follower: find_follower(config, &state, reporter).await?, data_dir: None };
-    signs.check_no_follower(failure.as_deref())?;
+    let warn_or_refuse = |checked: eyrie_platform::Result<()>, is_harmless: bool| match checked {
+        Err(doubt) if is_harmless => {
+            reporter.warn(doubt.cause());
+            Ok(())
+        }
+        checked => checked,
+    };
+    // A Milvus that is known to run would lose its objects to the restored one.
+    warn_or_refuse(signs.check_no_follower(failure.as_deref()), is_dry_run)?;
 
     let (Some(why), false) = (failure, is_rollback) else { return Ok(pending) };
-    signs.check_no_listener(&why, "that etcd, then run this command again with --at latest")?;
+    let is_harmless = is_dry_run || !may_change_existing_data(request);
+    warn_or_refuse(
+        signs.check_no_listener(&why, "that etcd, then run this command again with --at latest"),
+        is_harmless,
+    )?;
     let signs = SignsOfLife { data_dir: find_data_dir(&state, archive).await, ..signs };
-    match signs.check_no_data(&why) {
-        Err(doubt) if !may_change_existing_data(request) => reporter.warn(doubt.cause()),
-        checked => checked?,
-    }
+    warn_or_refuse(signs.check_no_data(&why), is_harmless)?;
     Ok(pending)
 }
 

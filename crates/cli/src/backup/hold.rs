@@ -5,6 +5,8 @@ use eyrie_archive::holds::{Held, Label, Released};
 use eyrie_archive::rows::RowVerdict;
 use eyrie_archive::{Catalog, PointInTime, RecordBody, Verdict};
 use eyrie_capture::maintenance::requests;
+use eyrie_capture::take::await_present;
+use eyrie_repository::archive::running_backup::is_backup_running;
 use eyrie_repository::{Error, ErrorKind, Result};
 use eyrie_text::command;
 use serde_json::{Value, json};
@@ -44,8 +46,15 @@ pub(super) struct Release {
 impl Hold {
     pub(super) async fn run(self) -> Result<i32> {
         let PointFlags { settings, moment, output } = &self.point;
-        let (_, archive) = settings.archive_with(&moment.identity)?;
-        let catalog = archive.read_catalog().await?.catalog;
+        let (config, archive) = settings.archive_with(&moment.identity)?;
+        let mut catalog = archive.read_catalog().await?.catalog;
+        let means_now = moment.at() == PointInTime::Latest && moment.timeline().is_none();
+        if means_now && is_backup_running(&catalog) && !config.source.endpoints.is_empty() && !settings.is_replica() {
+            if let Err(error) = await_present(&config, &archive).await {
+                eprintln!("warning: the hold may be missing the newest writes: {}", error.what());
+            }
+            catalog = archive.read_catalog().await?.catalog;
+        }
         let verdict = archive.verdict_at(&catalog, moment.at(), moment.timeline()).await?;
 
         let until = catalog.required_timeline(verdict.timeline)?.current_until(verdict.revision);
