@@ -1,4 +1,4 @@
-"""`eyrie backup init --compose` with the real Compose and real containers, all in the network `host`.
+"""`eyrie init --compose` with the real Compose and real containers, all in the network `host`.
 
 Runs within `cluster compose`.
 """
@@ -98,7 +98,7 @@ def test(name, services, archive, warning):
     assert installed() == before, "the second run has changed something"
 
     session("unflushed")
-    history = "backup history --config /etc/eyrie/eyrie.yaml --identity /etc/eyrie/secrets/identity".split()
+    history = "backup history -v --config /etc/eyrie/eyrie.yaml --identity /etc/eyrie/secrets/identity".split()
     wait_until("the rows are archived", lambda: "20 rows inserted" in run(*compose, "exec", "-T", "eyrie-agent", "eyrie", *history, **as_user))
 
     service = folder / "eyrie-compose.yaml"

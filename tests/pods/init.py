@@ -1,4 +1,4 @@
-"""`eyrie backup init --kubernetes` with a real Milvus in pods, and the chart's agent on Milvus's volume.
+"""`eyrie init --kubernetes` with a real Milvus in pods, and the chart's agent on Milvus's volume.
 
 Runs within `cluster exec`.
 """
@@ -70,7 +70,7 @@ def test_first_and_second_run():
     assert installed() == before, "a later run has changed something"
 
     run(HERE / "session", FIRST, "r", "unflushed", "birds")
-    history = ["eyrie", "backup", "history", *CONFIG, "--identity", "/etc/eyrie-secrets/identity"]
+    history = ["eyrie", "backup", "history", "-v", *CONFIG, "--identity", "/etc/eyrie-secrets/identity"]
     wait_until("the rows are archived", lambda: "20 rows inserted" in kubectl("exec", AGENT, "--", *history))
     passed("one command protects Milvus, with its unflushed rows; a second run changes nothing")
 
@@ -85,7 +85,7 @@ def test_edits_and_keys():
 
     with tempfile.TemporaryDirectory() as elsewhere:
         printed = init("--replace", "--no-queue", cwd=elsewhere, says="Milvus is protected")
-        assert "the message queue is not archived" in printed and not os.listdir(elsewhere), printed
+        assert "the message queue is not archived" in printed and "eyrie-backup.key" not in os.listdir(elsewhere), printed
     assert kubectl("get", "secret/r-eyrie-agent", "-o", "jsonpath={.data.identity}") == key
     assert "segment-age-ms" in kubectl("get", "configmap/r-eyrie-agent", "-o", "json")
     passed("edits and the private key stay, also with --replace")
@@ -100,7 +100,7 @@ def test_lost_archive_is_reported():
 
 def test_second_milvus_on_eyrie():
     install_milvus(SECOND, "--set", "etcd.image=eyrie:latest")
-    init(namespace=SECOND, variables=ON_FIRST_MINIO, code=1, says="eyrie backup recover")
+    init(namespace=SECOND, variables=ON_FIRST_MINIO, code=1, says="eyrie recover")
     assert kubectl("get", AGENT, "-o", "jsonpath={.spec.replicas}", namespace=SECOND) == "0"
 
     run(HERE / "session", SECOND, "r", "small", "birds")
@@ -141,7 +141,7 @@ def test_chart_archives_the_queue():
 
     before = owners()
     run("helm", "install", "eyrie", CHART, "--namespace", FIRST, "--wait", "--values", "-", "--set", values, input=defaults)
-    history = ["exec", "eyrie-backup-0", "--", "eyrie", "backup", "history", *CONFIG]
+    history = ["exec", "eyrie-backup-0", "--", "eyrie", "backup", "history", "-v", *CONFIG]
     run(HERE / "session", FIRST, "r", "unflushed", "birds")
     wait_until("the rows are archived", lambda: "20 rows inserted" in kubectl(*history))
     assert owners() == before, "the agent's pod has changed Milvus's volume"

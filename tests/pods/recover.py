@@ -1,4 +1,4 @@
-"""`eyrie backup recover --kubernetes` with a real Milvus in pods.
+"""`eyrie recover --kubernetes` with a real Milvus in pods.
 
 Runs within `cluster exec`: recover.py [etcd|eyrie [SCENE…]]. With scenes, the namespace is kept for the next run.
 """

@@ -1,4 +1,4 @@
-"""`eyrie backup recover` into a new namespace: beside a Milvus that goes on working, and after that one is deleted.
+"""`eyrie recover` into a new namespace: beside a Milvus that goes on working, and after that one is deleted.
 
 Runs within `cluster exec`: recover_beside.py [SCENE…]. With scenes, the namespaces are kept for the next run.
 """
@@ -73,7 +73,7 @@ def refusals():
     before = processes(OLD)
     on_old_minio = ["--set", f"minio.address=r-minio.{OLD}.svc.cluster.local"]
     install_milvus(NEW, *on_old_minio)
-    init(NEW, code=1, says="eyrie backup recover")
+    init(NEW, code=1, says="eyrie recover")
     for flags in [[], BESIDE]:
         run(*recover(NEW, *flags), code=2, says="both use the bucket milvus-bucket")
 
@@ -81,7 +81,7 @@ def refusals():
     kubectl(NEW, "delete", "pods", "--grace-period=1", "-l", "component=standalone")
     # The agent's settings, which the workers use, still have the old root path.
     run(*recover(NEW, *BESIDE), code=2, says="the agent's `milvus.root-path` is file, but Milvus uses copy")
-    init(NEW, "--replace", code=1, says="eyrie backup recover")
+    init(NEW, "--replace", code=1, says="eyrie recover")
     run(*recover(NEW), code=2, says=f"--beside {OLD}/r")
 
     # An agent that Kubernetes does not show, as in another cluster.
@@ -118,8 +118,8 @@ def lost_namespace():
     digest = archived_digest(OLD)
     delete_namespace(OLD)
     install_milvus(OLD)
-    run(*recover(OLD), code=2, says="eyrie backup init")
-    init(OLD, code=1, says="eyrie backup recover")
+    run(*recover(OLD), code=2, says="eyrie init")
+    init(OLD, code=1, says="eyrie recover")
 
     printed = run(*recover(OLD), says="the backup is running, and has archived revision")
     print(printed, flush=True)

@@ -1,4 +1,4 @@
-"""`eyrie backup recover --compose` with the real Compose and real containers, all in the network `host`.
+"""`eyrie recover --compose` with the real Compose and real containers, all in the network `host`.
 
 Runs within `cluster compose`: recover_compose.py [three-services|embedded]
 """

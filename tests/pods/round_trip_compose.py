@@ -42,13 +42,16 @@ def protect():
     # each runs itself beside the agent
     run(EYRIE, "status", says="Milvus is protected", **as_user)
     run(EYRIE, "backup", "take", says="through the running backup", **as_user)
-    run(EYRIE, "history", "--since", "no such time", code=2, **as_user)
+    run(EYRIE, "history", says="rows inserted", **as_user)
+    run(EYRIE, "history", "--timeline", "9", code=2, **as_user)
     run(EYRIE, "backup", "heal", "--identity", "eyrie-backup.key", **as_user)
     assert not list_containers("service=eyrie-command")
     return digest
 
 
 archived = protect()
+run("docker", "kill", *list_containers("service=standalone"), **as_user)
+run(EYRIE, "status", code=2, says="Milvus does not respond", **as_user)
 run("docker", "rm", "--force", *list_containers(), **as_user)
 run("rm", "-r", folder / "volumes/etcd/data")
 

@@ -120,7 +120,7 @@ impl Installation {
         Ok(self.backup(&format!("keygen {file}"))?.lines().next().context("a public key")?.to_owned())
     }
 
-    fn program(&self) -> Result<Backup> {
+    pub(crate) fn program(&self) -> Result<Backup> {
         let file = self.path("eyrie.yaml");
         std::fs::write(&file, yaml_serde::to_string(&self.config)?)?;
         let mut program = Backup::new(self.dir.path(), &Place::Host);

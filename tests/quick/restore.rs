@@ -54,6 +54,31 @@ fn a_plan_has_the_exact_number_of_rows_after_unflushed_deletes() -> Result<()> {
 }
 
 #[test]
+fn recover_takes_no_other_configuration_for_that_of_the_folders_compose_project() -> Result<()> {
+    let milvus = Installation::unpack("2.5.8-rocksmq")?;
+    std::fs::write(milvus.path("eyrie-compose.yaml"), "")?;
+
+    let mut command = milvus.program()?.command(&["recover", "--config", "staging/eyrie.yaml", "--yes"])?;
+    let output = command.current_dir(milvus.path("")).env("PATH", "").output()?;
+    let error = String::from_utf8(output.stderr)?;
+    ensure!(output.status.code() == Some(2) && error.contains("staging/eyrie.yaml"), "{error}");
+    Ok(())
+}
+
+#[test]
+fn on_an_empty_machine_recover_leads_a_compose_project_to_its_agent() -> Result<()> {
+    let milvus = Installation::unpack("2.5.8-rocksmq")?;
+    milvus.replay_with_backups()?;
+    std::fs::create_dir(milvus.path("project"))?;
+    std::fs::write(milvus.path("project/compose.yaml"), "services: {milvus: {image: 'milvusdb/milvus:v2.5.8'}}")?;
+
+    let mut command = milvus.program()?.command(&["recover", "--archive", "../archive", "--yes"])?;
+    let error = String::from_utf8(command.current_dir(milvus.path("project")).output()?.stderr)?;
+    ensure!(error.contains("`eyrie init --compose compose.yaml --archive ../archive`"), "{error}");
+    Ok(())
+}
+
+#[test]
 fn beside_a_stopped_store_with_data_only_a_restore_that_would_change_data_is_refused() -> Result<()> {
     let mut milvus = Installation::unpack("2.5.8-rocksmq")?;
     milvus.config["milvus"]["queue"] = Value::Null;

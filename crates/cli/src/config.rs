@@ -14,7 +14,7 @@ use yaml_serde::Value;
 /// The variable that names the configuration.
 const VARIABLE: &str = "EYRIE_CONFIG";
 /// Where `backup init --from` writes it, in its working directory.
-const HOST_CONFIG: &str = "eyrie-backup/eyrie.yaml";
+pub(crate) const HOST_CONFIG: &str = "eyrie-backup/eyrie.yaml";
 /// Marks the secrets of Milvus's configuration while the text is parsed. No such folder is read.
 const MILVUS_SECRETS: &str = "/milvus.config";
 
@@ -22,12 +22,14 @@ const MILVUS_SECRETS: &str = "/milvus.config";
 /// here or for a container. Says once which it is.
 pub(crate) fn find() -> Option<&'static PathBuf> {
     static FOUND: OnceLock<Option<PathBuf>> = OnceLock::new();
-    let found = FOUND.get_or_init(|| {
-        let of_init =
-            || [HOST_CONFIG, eyrie_platform::AGENT_CONFIG].map(PathBuf::from).into_iter().find(|path| path.exists());
-        read_variable().or_else(of_init).inspect(|path| eprintln!("Using the configuration {}", path.display()))
-    });
-    found.as_ref()
+    FOUND.get_or_init(|| locate().inspect(|path| eprintln!("Using the configuration {}", path.display()))).as_ref()
+}
+
+/// The same without a message.
+pub(crate) fn locate() -> Option<PathBuf> {
+    let of_init =
+        || [HOST_CONFIG, eyrie_platform::AGENT_CONFIG].map(PathBuf::from).into_iter().find(|path| path.exists());
+    read_variable().or_else(of_init)
 }
 
 /// The configuration that `EYRIE_CONFIG` names.

@@ -23,9 +23,6 @@ static IS_VERBOSE: AtomicBool = AtomicBool::new(false);
 
 pub(crate) fn set_verbose(is_verbose: bool) {
     IS_VERBOSE.store(is_verbose, Ordering::Relaxed);
-    if is_verbose {
-        crate::request_log::enable();
-    }
 }
 
 pub(crate) fn is_verbose() -> bool {

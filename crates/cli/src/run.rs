@@ -41,6 +41,25 @@ impl Signals {
     }
 }
 
+/// The signals that have arrived, for code that blocks.
+pub(crate) struct PendingSignals(std::sync::mpsc::Receiver<i32>);
+
+impl PendingSignals {
+    /// From now on, SIGTERM and SIGINT do not end the process.
+    pub(crate) fn start() -> std::io::Result<Self> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let mut signals = runtime.block_on(async { Signals::catch() })?;
+        let (sender, receiver) = std::sync::mpsc::sync_channel(1);
+        std::thread::spawn(move || while sender.send(runtime.block_on(signals.next())).is_ok() {});
+        Ok(Self(receiver))
+    }
+
+    /// Returns true once for each signal.
+    pub(crate) fn take(&self) -> bool {
+        self.0.try_recv().is_ok()
+    }
+}
+
 /// Runs a member until SIGTERM or SIGINT, then stops it gracefully; a second signal ends the process immediately.
 ///
 /// Afterwards the process ends by the same signal, as its parent expects. The first process of a container exits with 0

@@ -14,10 +14,12 @@ mod json;
 pub mod kubernetes;
 pub mod limits;
 pub mod recover;
+mod relay;
 pub mod settings;
 mod tool;
 
 pub use error::{Error, ErrorKind, Result};
+pub use relay::Needs;
 pub use tool::{Output, Tool};
 
 /// The name of the backup agent's service in a Compose project.

@@ -16,6 +16,8 @@ pub(crate) const CHECK_POD_START_LIMIT: Duration = Duration::from_secs(240);
 pub(crate) const CHECK_POD_LIFE_SECS: u32 = 900;
 /// Pause between two queries of that pod's state; each starts a `kubectl`.
 pub(crate) const CHECK_POD_POLL: Duration = Duration::from_secs(2);
+/// Pause between two checks of a command beside the agent, for its end and for Ctrl-C.
+pub(crate) const ATTACHED_POLL: Duration = Duration::from_millis(20);
 /// Lines at the end of the agent's log that are shown when it does not work.
 pub(crate) const AGENT_LOG_LINES: usize = 6;
 /// First pause between two polls: short steps end soon.
@@ -51,7 +53,9 @@ pub(crate) const PLAN_VALID_SECS: u64 = 900;
 
 /// Time after a command last worked on it for which any other recovery is continued. It may wait overnight.
 pub(crate) const JOURNAL_VALID_SECS: u64 = 24 * 3600;
-/// Collections that a plan lists, so that it fits on a screen.
+/// Lines of a list in the summary of a plan or a report, which must fit on a screen.
+pub(crate) const SUMMARY_LINES_MAX: usize = 5;
+/// Collections that a complete plan lists.
 pub(crate) const COLLECTIONS_SHOWN_MAX: usize = 20;
 /// Time after which the user is told why a worker has not started. Most pods start sooner.
 pub(crate) const WAIT_REPORTED_AFTER: Duration = Duration::from_secs(20);

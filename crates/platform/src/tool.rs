@@ -1,12 +1,14 @@
 //! Runs the user's programs, without a shell.
 
+mod attached;
+
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader, Write};
-use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
+pub(crate) use self::attached::Attached;
 use crate::limits::ERROR_LINES_MAX;
 use crate::{Error, ErrorKind, Result};
 
@@ -120,11 +122,6 @@ impl Tool {
         let ended = ended.map_err(cannot_run)?;
 
         Ok(Output { code: ended.status.code(), stdout: String::from_utf8_lossy(&ended.stdout).into_owned(), stderr })
-    }
-
-    /// Runs the program in place of this process. Returns only if it cannot be started.
-    pub fn replace_this_process(&self) -> Error {
-        self.cannot_run(Command::new(&self.program).args(&self.leading).exec())
     }
 
     fn cannot_run(&self, error: std::io::Error) -> Error {

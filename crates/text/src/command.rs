@@ -26,6 +26,9 @@ const SHARED_FLAGS: [&str; 10] = [
     "--recipient",
 ];
 
+/// The commands that are typed without the word `backup`.
+pub const MAIN_COMMANDS: [&str; 6] = ["init", "status", "history", "undo", "restore", "recover"];
+
 static TYPED: OnceLock<ArchiveFlags> = OnceLock::new();
 
 /// A [`ProposedCommand`] from the words after `eyrie backup`. Each word `{}` is replaced by the next value.
@@ -36,9 +39,22 @@ macro_rules! command {
     };
 }
 
-/// The name of a command in a sentence, without any flags of the user: `command_name!("init")`.
+/// The name of a command in a sentence, without any flags of the user: `command_name!("init")`. A test checks that a
+/// main command gets its short name.
 #[macro_export]
 macro_rules! command_name {
+    ("init") => {
+        "eyrie init"
+    };
+    ("status") => {
+        "eyrie status"
+    };
+    ("restore") => {
+        "eyrie restore"
+    };
+    ("recover") => {
+        "eyrie recover"
+    };
     ($words:literal) => {
         concat!("eyrie backup ", $words)
     };
@@ -86,6 +102,11 @@ pub struct ArchiveFlags {
     /// The verb of the user's command.
     verb: String,
     flags: Vec<(&'static str, String)>,
+}
+
+/// The words that are typed before a command of the backup.
+pub fn name_program(verb: &str) -> &'static str {
+    if MAIN_COMMANDS.contains(&verb) { "eyrie" } else { "eyrie backup" }
 }
 
 /// The text without the flags that this process has added to its commands, so that it can be stored.
@@ -171,7 +192,8 @@ impl ProposedCommand {
             Some(number) if number.parse::<f64>().is_ok() => format!(" {word}"),
             _ => format!(" {}", shell_word(word)),
         };
-        format!("eyrie backup{}", words.into_iter().map(quote).collect::<String>())
+        let program = name_program(words.first().unwrap_or(&""));
+        format!("{program}{}", words.into_iter().map(quote).collect::<String>())
     }
 
     /// Appends words whose number is not fixed.
@@ -264,7 +286,7 @@ mod tests {
     fn a_command_names_the_users_archive_and_quotes_values() {
         let archive = typed(&["restore", "--config=my file", "--at", "7"]);
         let history = command!("history --collection {}", "a; b");
-        assert_eq!(history.on(&archive), "eyrie backup history --collection 'a; b' --config 'my file'");
+        assert_eq!(history.on(&archive), "eyrie history --collection 'a; b' --config 'my file'");
         assert_eq!(command!("list --archive OTHER").on(&archive), "eyrie backup list --archive OTHER");
     }
 

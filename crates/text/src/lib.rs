@@ -22,7 +22,9 @@ mod secret;
 mod value;
 pub mod yaml;
 
-pub use command::{Advice, AdvicePart, ArchiveFlags, ProposedCommand, add_typed_flags, remove_typed_flags};
+pub use command::{
+    Advice, AdvicePart, ArchiveFlags, MAIN_COMMANDS, ProposedCommand, add_typed_flags, name_program, remove_typed_flags,
+};
 pub use error::{Flaw, ReadError};
 pub use format::{
     ROW_RANGES_NOTE, byte_size, count_range, describe_lost_writes, error_line, error_message, plural, plural_range,

@@ -1,6 +1,10 @@
 nameOverride: ""
 # Whether clients must log in.
 login: false
+# Or local.
+storageType: remote
+# As in the charts of some applications.
+statefulSet: false
 etcd:
   enabled: true
   replicaCount: 1

@@ -19,6 +19,11 @@ fn a_milvus_in_pods_is_protected_and_recovered() -> Result<()> {
 }
 
 #[test]
+fn the_main_commands_reach_a_milvus_in_pods_from_outside() -> Result<()> {
+    run_in_cluster("commands.py")
+}
+
+#[test]
 fn a_milvus_in_compose_is_protected_and_recovered() -> Result<()> {
     run_beside_compose("round_trip_compose.py")
 }

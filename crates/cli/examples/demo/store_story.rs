@@ -24,7 +24,7 @@ pub(crate) fn show(terminal: &mut Terminal) -> Result<()> {
     terminal.heading("2. Lose the store, and restore it")?;
     terminal.remark(&format!("{seconds:.1} seconds later, the store and the backup's agent get `kill -9`."))?;
     terminal.destroy(&[STORE])?;
-    terminal.show(&format!("eyrie backup restore --config eyrie.yaml --data-dir {STORE}"), &["Restored"])?;
+    terminal.show(&format!("eyrie restore --config eyrie.yaml --data-dir {STORE}"), &["Restored"])?;
     start_store(terminal, port)?;
     start_agent(terminal, "eyrie.yaml")?;
 

@@ -78,8 +78,8 @@ pub(crate) fn show(terminal: &mut Terminal, milvus: &Milvus) -> Result<()> {
 fn undo(terminal: &mut Terminal) -> Result<()> {
     let this_century = "20";
     let history = format!("eyrie history --collection {COLLECTION} --kind rows");
-    let history = terminal.show(&history, &[this_century, "To undo", "  eyrie backup undo"])?;
-    let proposal = history.lines().map(str::trim).find(|line| line.starts_with("eyrie backup undo"));
+    let history = terminal.show(&history, &[this_century, "To undo", "  eyrie undo"])?;
+    let proposal = history.lines().map(str::trim).find(|line| line.starts_with("eyrie undo"));
     let proposal = proposal.with_context(|| format!("`history` proposes no undo:\n{history}"))?;
     terminal.show(&format!("{proposal} --yes"), &["Undone", &format!("  {DELETED_ROWS} rows have")]).map(drop)
 }

@@ -10,7 +10,7 @@ use eyrie_restore::collection::{CollectionRequest, Selection, prepare};
 use serde_json::json;
 
 use super::{DONE, Exit, FAILED, OrExit, Output};
-use crate::output::out;
+use crate::output::{is_verbose, out};
 use crate::progress::{self, Progress};
 
 /// Selects a part of Milvus.
@@ -76,13 +76,16 @@ pub(super) async fn run(
     let reporter = progress.reporter();
     let prepared = prepare(config, archive, request, &reporter).await;
     let prepared = prepared.inspect_err(|_| progress.finish()).or_refuse(output)?;
+    let plan = prepared.plan().clone();
     match output {
-        Output::Json => progress::json(&json!({"event": "plan", "plan": prepared.plan()})),
+        Output::Json => progress::json(&json!({"event": "plan", "plan": plan})),
         Output::Text if dry_run => {
             progress.finish();
-            out(&format!("{}\nNothing was changed.\n", prepared.plan()));
+            let text = if is_verbose() { plan.to_string() } else { plan.summary().to_string() };
+            out(&format!("{text}\nNothing was changed.\n"));
         }
-        Output::Text => progress.line(&prepared.plan().to_string()),
+        Output::Text if is_verbose() => progress.line(&plan.to_string()),
+        Output::Text => {}
     }
     if dry_run {
         return Ok(DONE);
@@ -95,6 +98,8 @@ pub(super) async fn run(
         Event::Warning(_) if output == Output::Text => {
             warnings.lock().unwrap_or_else(PoisonError::into_inner).push(event)
         }
+        // one line for each segment would fill the screen
+        Event::Info(line) if output == Output::Text && !is_verbose() => reporter.step(line),
         _ => reporter.report(event),
     });
     let restored = prepared.run(&holding).await;
@@ -104,6 +109,7 @@ pub(super) async fn run(
     progress.finish();
 
     let report = restored.or_fail(output)?;
-    output.print(&json!({"event": "done", "done": report}), &report.to_string());
+    let text = if is_verbose() { report.to_string() } else { report.summary(&plan).to_string() };
+    output.print(&json!({"event": "done", "done": report}), &text);
     Ok(if report.is_complete() { DONE } else { FAILED })
 }

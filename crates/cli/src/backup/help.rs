@@ -90,12 +90,14 @@ If more than a collection is lost: eyrie recover",
             ("identity", "File with the private key [default: eyrie-backup.key]"),
             DRY_RUN,
             YES,
-            ("archive", "On an empty machine: the archive's bucket or folder"),
+            ("archive", "On an empty machine without containers: the archive's bucket or folder"),
         ],
         examples: "\
   eyrie recover
   eyrie recover --archive s3://backups/milvus --identity eyrie-backup.key
-  eyrie recover --kubernetes milvus/my-release",
+
+On an empty machine with Compose or Kubernetes, first run your `eyrie init` again, beside the key and with the
+existing --archive. Then run `eyrie recover`.",
     },
 ];
 
@@ -114,7 +116,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
 
 /// The names of the commands that also run without the word `backup`.
 pub(crate) fn list_main_commands() -> impl Iterator<Item = &'static str> {
-    MAIN_COMMANDS.iter().map(|main| main.name)
+    eyrie_text::MAIN_COMMANDS.into_iter()
 }
 
 /// Groups the commands of `eyrie backup`, and shortens the `-h` of the main ones.
@@ -172,6 +174,7 @@ mod tests {
 
     #[test]
     fn the_short_help_of_each_main_command_fits_on_one_screen() {
+        assert_eq!(MAIN_COMMANDS.map(|main| main.name), eyrie_text::MAIN_COMMANDS);
         for main in &MAIN_COMMANDS {
             let shown =
                 arrange(Arguments::command()).try_get_matches_from(["eyrie", main.name, "-h"]).unwrap_err().to_string();

@@ -84,6 +84,7 @@ impl<T, E: std::fmt::Display> OrExit<T> for Result<T, E> {
 #[command(
     name = "eyrie backup",
     disable_version_flag = true,
+    mut_subcommands = relay::add_flags,
     after_help = "The main commands also run without the word `backup`, such as `eyrie undo`.",
     after_long_help = "\
 The main commands also run without the word `backup`, such as `eyrie undo`.
@@ -106,9 +107,11 @@ For heal: 0 no damage is left (with --dry-run: would be left), 1 damage is left,
 pub(super) struct Arguments {
     #[command(subcommand)]
     command: Command,
-    /// Print details, each request, and the causes of an error
-    #[arg(long, short = 'v', global = true)]
-    verbose: bool,
+    /// Print details, and the causes of an error
+    ///
+    /// Also prints each request. A main command, such as `history`, does so only with -vv.
+    #[arg(long, short = 'v', global = true, action = clap::ArgAction::Count)]
+    verbose: u8,
 }
 
 #[derive(Subcommand)]
@@ -231,7 +234,13 @@ pub(crate) fn run(program: &str, args: Vec<OsString>) -> Exit {
 fn parse(program: &str, args: &[OsString]) -> Exit<Arguments> {
     let command = help::arrange(Arguments::command());
     let arguments: Arguments = crate::arguments::parse_as(command, program, args.to_vec())?;
-    crate::output::set_verbose(arguments.verbose);
+    crate::output::set_verbose(arguments.verbose > 0);
+    // the requests would bury what the short answer of a main command leaves to -v
+    let verb = args.iter().find(|word| !word.as_encoded_bytes().starts_with(b"-"));
+    let is_main = verb.is_some_and(|verb| list_main_commands().any(|main| verb == main));
+    if arguments.verbose > u8::from(is_main) {
+        crate::request_log::enable();
+    }
     // these have other flags, or run where the user does not type
     if !matches!(arguments.command, Command::Init(_) | Command::Recover(_) | Command::RecoverWorker(_)) {
         find_typed_flags(args).apply_to_commands();

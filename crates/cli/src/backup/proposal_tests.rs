@@ -9,7 +9,7 @@ use eyrie_archive::{MissingData, PointInTime, Revision, TimelineId, UnixMillis};
 use eyrie_repository::RequestedPoint;
 use eyrie_repository::findings::{ArchivedShare, FollowUp, PartialRestore, PartitionSwap, Remedy};
 use eyrie_restore::render::{Finding, Operation, Renderer};
-use eyrie_text::{ArchiveFlags, ProposedCommand, advice, command};
+use eyrie_text::{ArchiveFlags, MAIN_COMMANDS, ProposedCommand, advice, command, command_name};
 
 use super::{Arguments, find_typed_flags};
 
@@ -56,6 +56,15 @@ fn each_command_in_the_source_is_accepted() {
                 };
                 let after = after.trim_start_matches(|c: char| c == ')' || c.is_whitespace());
                 let is_name = name != "command!(";
+                let has_long_name = ![
+                    command_name!("init"),
+                    command_name!("status"),
+                    command_name!("restore"),
+                    command_name!("recover"),
+                ]
+                .contains(&format!("eyrie {words}").as_str())
+                    && MAIN_COMMANDS.iter().any(|main| words.starts_with(main));
+                assert!(!(is_name && has_long_name), "{}: {words} gets the word `backup`", file.display());
                 let is_continued = after.starts_with(".and(") || after.starts_with(".on(");
                 let is_part = is_name || is_continued || WITHOUT_ARGUMENTS.contains(&words);
 
@@ -77,7 +86,7 @@ fn the_commands_of_each_remedy_are_accepted() {
         for typed in find_producers(&remedy) {
             let text = remedy.describe(&renderer(*typed));
             assert!(!text.is_empty(), "{remedy:?}");
-            for (start, _) in text.match_indices(PROGRAM) {
+            for (start, _) in find_commands(&text) {
                 parse(text[start..].split('`').next().unwrap(), false, &format!("{remedy:?}"));
             }
         }
@@ -123,7 +132,7 @@ fn a_relative_time_of_the_archive_is_repeated_as_an_absolute_one() {
 fn no_message_spells_a_command() {
     for (file, code) in read_sources() {
         let is_of_backup = BACKUP_CRATES.iter().any(|name| file.starts_with(name));
-        if !is_of_backup || file.ends_with("render/command_line.rs") {
+        if !is_of_backup || file.ends_with("relay/plan.rs") {
             continue;
         }
         for (start, _) in code.match_indices(PROGRAM) {
@@ -135,10 +144,19 @@ fn no_message_spells_a_command() {
     }
 }
 
+/// The beginnings of the commands in a text, in their long and their short form.
+fn find_commands(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    text.match_indices("eyrie ").filter(|(start, program)| {
+        let rest = &text[start + program.len()..];
+        rest.starts_with("backup ") || MAIN_COMMANDS.iter().any(|main| rest.starts_with(main))
+    })
+}
+
 /// Panics if the parser rejects the line. A part of a command may lack required arguments, and the
 /// value of its last flag.
 fn parse(line: &str, is_part: bool, origin: &str) {
-    let words = line.split(' ').skip(1).map(|word| word.trim_matches('\''));
+    let after_program = line.strip_prefix(PROGRAM).or_else(|| line.strip_prefix("eyrie ")).unwrap();
+    let words = ["eyrie"].into_iter().chain(after_program.split(' ')).map(|word| word.trim_matches('\''));
     if let Err(error) = Arguments::try_parse_from(words) {
         let kinds = [DisplayHelp, DisplayHelpOnMissingArgumentOrSubcommand, MissingRequiredArgument];
         let ends_with_flag = line.rsplit(' ').next().is_some_and(|word| word.starts_with("--"));

@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 /// Follows a list that has IDs in the place of names.
 pub(super) const ENCRYPTED_NAMES: &str = concat!(
     "\n             the collection names are encrypted; to see them, run `",
-    command_name!("restore --dry-run --identity KEY --data-dir UNUSED"),
-    "`"
+    command_name!("restore"),
+    " --dry-run --identity KEY --data-dir UNUSED`"
 );
 /// Begins a further line below `rows:`.
 const ROWS_LINE: &str = "\n             ";
@@ -146,7 +146,7 @@ fn unflushed(protection: &Protection) -> String {
     };
     text.extend(protection.describe_queue().map(|queue| format!("{ROWS_LINE}{queue}")));
     if protection.is_unflushed_uncertain {
-        let restore = command_name!("restore --dry-run");
+        let restore = concat!(command_name!("restore"), " --dry-run");
         text += &format!("{ROWS_LINE}to list the unflushed collections, run `{restore}` for this revision");
     } else if protection.unflushed.iter().any(|one| one.collection.name.is_none()) {
         text += ENCRYPTED_NAMES;

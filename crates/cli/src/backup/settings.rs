@@ -156,7 +156,7 @@ pub(super) fn identities(files: &[PathBuf]) -> Result<Identities> {
     Ok(Identities::load(&files)?)
 }
 
-/// The given keys; without any, those that the configuration names, or the one that `init` has written here. Says which.
+/// The given keys; without any, those that the configuration names, or the one that `init` has written here.
 pub(super) fn or_found(given: Identities, config: &Config) -> Identities {
     let is_unencrypted = config.recipients.is_empty() && !config.source.endpoints.is_empty();
     if !given.is_empty() || is_unencrypted {
@@ -166,11 +166,9 @@ pub(super) fn or_found(given: Identities, config: &Config) -> Identities {
     let of_init = SecretSource::File(super::init::KEY_FILE.into());
     for source in config.agent.drill_identity.iter().chain(&config.console.identity).chain([&of_init]) {
         if let Ok(found) = Identities::load([source]) {
-            match source {
-                SecretSource::File(path) => eprintln!("Using the private key in {}", path.display()),
-                SecretSource::Env(_) | SecretSource::Given(_) => {
-                    eprintln!("Using the private key of the configuration")
-                }
+            // the configuration's own key is no surprise
+            if *source == of_init {
+                eprintln!("Using the private key in {}", super::init::KEY_FILE);
             }
             return found;
         }
@@ -362,7 +360,7 @@ pub(super) fn target_bucket(address: &str, settings: Option<&Path>, config: &Con
     let new = other_bucket(address, settings)?;
     let same_type = |old: &&MilvusSection| std::mem::discriminant(&old.bucket.url) == std::mem::discriminant(&new.url);
     match config.milvus.as_ref().filter(same_type).filter(|_| settings.is_none()) {
-        Some(old) => Ok(BucketConfig { url: new.url, ..old.bucket.clone() }),
+        Some(old) => Ok(BucketConfig { url: new.url, inherits_readers: false, ..old.bucket.clone() }),
         None => Ok(new),
     }
 }
@@ -379,7 +377,9 @@ fn missing_archive() -> Error {
     missing("--archive ADDRESS").advise(concat!(
         "pass one of these flags. Or, without --etcd and --bucket, set EYRIE_CONFIG or go to the folder where you ran `",
         command_name!("init"),
-        "`"
+        "`. If that folder is lost, see `",
+        command_name!("recover"),
+        " -h`"
     ))
 }
 

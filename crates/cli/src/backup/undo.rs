@@ -17,7 +17,7 @@ use serde_json::json;
 use super::settings::Settings;
 use super::whole::renderer;
 use super::{DONE, Exit, FAILED, Output, REFUSED, invalid, print_error};
-use crate::output::out;
+use crate::output::{is_verbose, out};
 use crate::progress::{self, Progress};
 
 /// The keys that are printed at once.
@@ -33,7 +33,7 @@ To find the period: eyrie history --collection NAME --kind rows")]
 #[command(after_help = "\
 Common tasks:
   Find the period:    eyrie history --collection birds --kind rows
-  List its keys:      eyrie undo --collection birds --from 10:42:07 --to 10:42:09 --dry-run
+  List its keys:      eyrie undo --collection birds --from 10:42:07 --to 10:42:09 --dry-run -v
   Undo it:            eyrie undo --collection birds --from 10:42:07 --to 10:42:09
 
 A row that was written or deleted after the period stays as it is. The backup must be running, with milvus.queue set.
@@ -69,7 +69,7 @@ pub(super) struct Undo {
     /// If Milvus generates the primary keys: accept new keys, and write each old and new key to this CSV file
     #[arg(long, value_name = "FILE")]
     new_keys: Option<PathBuf>,
-    /// Show the plan and the affected primary keys, and change nothing
+    /// Show the plan, with -v also the affected primary keys, and change nothing
     #[arg(long)]
     pub(super) dry_run: bool,
     /// Do not ask for confirmation
@@ -155,7 +155,7 @@ impl Undo {
             return progress::json(&event);
         }
 
-        let fates = plan.rows.keys().filter(|_| self.dry_run);
+        let fates = plan.rows.keys().filter(|_| self.dry_run && is_verbose());
         write_plan(plan, fates.map(|fate| (*fate, prepared.list_keys(*fate).collect::<Vec<_>>())), out);
     }
 

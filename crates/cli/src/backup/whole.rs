@@ -95,8 +95,8 @@ async fn plan_and_run(
 
     let progress = Progress::new("restore", output);
     let shown_plan = shows_plan.then(|| plan.clone());
-    if shown_plan.is_none() {
-        progress.line(&if is_verbose() || output == Output::Json { plan.to_string() } else { plan.headline() });
+    if shown_plan.is_none() && is_verbose() {
+        progress.line(&plan.to_string());
     }
     let restored = prepared.run(&progress.reporter()).await;
     // a success ends the process below

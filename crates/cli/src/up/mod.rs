@@ -137,7 +137,7 @@ fn greeting(program: &str, options: &Options, continued: bool, backup: Option<&R
     match backup {
         Some(Ok(backup)) => {
             places += &describe_backup(backup);
-            commands += &format!("  {program} backup history --config {file}\n");
+            commands += &format!("  {program} history --config {file}\n");
         }
         Some(Err(_)) => {
             places +=
@@ -150,7 +150,7 @@ fn greeting(program: &str, options: &Options, continued: bool, backup: Option<&R
     let milvus = if has_objects {
         String::new()
     } else {
-        format!("No Milvus is protected. To protect a running Milvus: {program} backup init --help\n\n")
+        format!("No Milvus is protected. To protect a running Milvus: {program} init --help\n\n")
     };
 
     format!(

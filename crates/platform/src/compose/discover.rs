@@ -9,7 +9,7 @@ use super::service::unescape;
 use super::{AGENT_FILE, Compose, Project, Service, mounts};
 use crate::init::{AgentFolder, Record};
 use crate::json::{fields, items, remove_fields, text};
-use crate::settings::{FILES, Layers, Mode, Overrides, find_role, read_file, version_of_image};
+use crate::settings::{FILES, Layers, Mode, Overrides, Storage, find_role, read_file, version_of_image};
 use crate::{AGENT_NAME, Error, ErrorKind, Result};
 
 const CONFIG: [&str; 3] = ["config", "--format", "json"];
@@ -122,16 +122,44 @@ pub(crate) fn project_of(
     let is_store = |service: &&Service| {
         settings.etcd.embedded_dir.is_none() && settings.etcd.endpoints.iter().any(|url| serves(service, url))
     };
+    let store: Vec<Service> = services.iter().filter(is_store).cloned().collect();
     Ok(Project {
         name: text(&config["name"]).to_owned(),
+        bucket_on_store: find_bucket_on_store(&services, &store, &settings.storage),
         version: version_of_image(text(&front.definition["image"])),
-        store: services.iter().filter(is_store).cloned().collect(),
+        store,
         agent: services.iter().find(|service| service.name == AGENT_NAME).cloned(),
         declarations: json!({}),
         record,
         settings,
         milvus,
     })
+}
+
+/// The service that keeps its own data in Milvus's etcd, among those that Milvus's bucket needs.
+fn find_bucket_on_store(services: &[Service], store: &[Service], storage: &Storage) -> Option<String> {
+    let Storage::Bucket(bucket) = storage else { return None };
+    let uses = |service: &Service, other: &Service| {
+        let address = format!("{}:", other.name);
+        let words = service.command().into_iter().chain(service.variables().into_values());
+        let is_named =
+            words.into_iter().any(|word| word.split([' ', '=', ',', '/']).any(|part| part.starts_with(&address)));
+        // MinIO uses no other server unless its settings name one
+        let is_minio = service.command().iter().any(|word| word.contains("minio"))
+            || text(&service.definition["image"]).contains("minio");
+        is_named || !is_minio && !service.definition["depends_on"][&other.name].is_null()
+    };
+
+    let mut needed: Vec<&Service> = services.iter().filter(|service| serves(service, &bucket.endpoint)).collect();
+    while let Some(next) = services
+        .iter()
+        .find(|next| needed.iter().all(|known| known.name != next.name) && needed.iter().any(|known| uses(known, next)))
+    {
+        needed.push(next);
+    }
+    let is_member = |service: &Service| store.iter().any(|member| member.name == service.name);
+    let found = needed.iter().find(|service| !is_member(service) && store.iter().any(|member| uses(service, member)));
+    found.map(|service| service.name.clone())
 }
 
 /// The agent is created from its file each time, so its container does not count.

@@ -17,7 +17,7 @@ pub(crate) use discover::discover;
 #[cfg(test)]
 pub(crate) use discover::project_of;
 pub use origin::{Compose, Origin};
-pub use relay::Needs;
+pub use relay::CommandContainer;
 use serde_json::Value;
 pub(crate) use service::Service;
 pub use site::ComposeSite;
@@ -41,6 +41,8 @@ pub(crate) struct Project {
     pub(crate) milvus: Vec<Service>,
     /// The services behind `etcd.endpoints`; none if etcd is embedded or external.
     pub(crate) store: Vec<Service>,
+    /// A service that Milvus's bucket needs, and that does not work without that store.
+    pub(crate) bucket_on_store: Option<String>,
     /// The backup agent, if it is installed.
     pub(crate) agent: Option<Service>,
     /// The networks and volumes of a single container, as a Compose file declares them.

@@ -384,6 +384,13 @@ fn check_files(compose: &Compose, project: &Project) -> Result<Option<String>> {
 
 /// The members with the places of their data, or why that cannot be replaced.
 fn read_store(compose: &Compose, project: &Project, agent: &Service) -> Result<(StoreLayout, Vec<MemberData>)> {
+    if let Some(service) = &project.bucket_on_store {
+        return Err(Error::unsupported(format!(
+            "Milvus's bucket needs the service {service}, which uses the same etcd, so that etcd must not be stopped \
+             or replaced. Give Milvus an etcd of its own"
+        )));
+    }
+
     let mut format = StoreFormat::Etcd;
     let mut found: Vec<(Member, &Service)> = Vec::new();
     if let Some(data_dir) = &project.settings.etcd.embedded_dir {

@@ -28,6 +28,24 @@ fn a_container_says_more_than_the_files() {
 }
 
 #[test]
+fn a_bucket_needs_etcd_only_if_one_of_its_services_uses_that_etcd() {
+    let find = |bucket: Value, filer: Value| {
+        let environment = json!({"ETCD_ENDPOINTS": "etcd:2379", "MINIO_ADDRESS": "s3:9000"});
+        let milvus = json!({"command": "milvus run standalone", "environment": environment});
+        let config = json!({"services": {"m": milvus, "etcd": {}, "s3": bucket, "filer": filer}});
+        read_project(&config, &[]).unwrap().bucket_on_store
+    };
+    let (names_etcd, awaits_etcd) =
+        (json!({"environment": {"SERVERS": "etcd:2379"}}), json!({"depends_on": {"etcd": {}}}));
+    let gateway = json!({"command": "s3 -filer=filer:8888"});
+
+    assert_eq!(find(gateway.clone(), names_etcd.clone()).as_deref(), Some("filer"));
+    assert_eq!(find(gateway.clone(), awaits_etcd).as_deref(), Some("filer"));
+    assert_eq!(find(gateway, json!({})), None);
+    assert_eq!(find(json!({"image": "minio/minio", "depends_on": {"etcd": {}}}), names_etcd), None);
+}
+
+#[test]
 fn name_and_files_come_from_the_labels_and_then_from_the_record() {
     let folder = tempfile::tempdir().unwrap();
     let [main, extra, automatic] =

@@ -115,9 +115,8 @@ impl Site for HostSite {
         let unit = shell_word(self.folder.unit().as_os_str().as_bytes());
         let config = shell_word(self.layout.config.as_os_str().as_bytes());
         vec![
-            format!("The agent {process}has its files in {}.", self.folder.0.display()),
+            format!("The agent {process}runs as: eyrie agent --config {config}"),
             format!("Run this now, so that the agent starts at every boot: sudo systemctl enable {unit}"),
-            format!("To stop the agent, send it SIGTERM. To start it again: eyrie agent --config {config}"),
         ]
     }
 

@@ -29,7 +29,7 @@ impl KubernetesSite {
         let release = discover(&kubectl, &name.name, &choices.overrides)?;
         let front = &release.milvus[0];
         let read = |path: &str| {
-            let target = format!("deployment/{}", front.name);
+            let target = front.key();
             let of_pod = || kubectl.tool.run(&["exec", &target, REQUEST_TIMEOUT_FLAG, "--", "cat", path]).ok();
             front.read_mounted_file(&kubectl, path).or_else(of_pod)
         };

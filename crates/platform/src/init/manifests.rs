@@ -64,8 +64,8 @@ impl Manifests {
             let cause = "this Milvus has an embedded etcd, which no other pod can reach";
             return Err(Error::unsupported(cause).advise(concat!(
                 "run `",
-                command_name!("init --from"),
-                "` in a container of Milvus's pod"
+                command_name!("init"),
+                " --from` in a container of Milvus's pod"
             )));
         }
         if choices.archive_folder.is_some() {

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_text::command_name;
 use serde_json::Value;
 
 use super::workload::decode_entries;
@@ -104,10 +103,11 @@ fn is_milvus(workload: &Workload, all: &[Workload]) -> bool {
     let is_named = workload.label(NAME_LABEL) == "milvus"
         || workload.label("app.kubernetes.io/part-of") == "milvus" && bitnami::is_milvus(workload);
 
-    // Attu, the chart's web interface, has the same labels.
-    workload.kind == "Deployment"
+    // Attu, the chart's web interface, has the same labels, and so have the StatefulSets of a store or a queue.
+    let is_component = workload.kind == "Deployment"
         && component(workload) != "attu"
-        && (is_named || runs_milvus(workload) || all.iter().any(|other| is_sibling(other) && runs_milvus(other)))
+        && (is_named || all.iter().any(|other| is_sibling(other) && runs_milvus(other)));
+    is_component || runs_milvus(workload)
 }
 
 fn runs_milvus(workload: &Workload) -> bool {
@@ -162,25 +162,12 @@ fn selects(service: &Value, workload: &Workload) -> bool {
 }
 
 fn not_found(namespace: &str, release: &str, workloads: &[Workload]) -> Error {
-    let is_of_release = |one: &&Workload| runs_milvus(one) && one.label(INSTANCE_LABEL) == release;
-    if let Some(set) = workloads.iter().find(is_of_release) {
-        let cause = format!("Milvus is the {} {}, and Eyrie can only stop and start Deployments", set.kind, set.name);
-        return Error::unsupported(cause).advise(concat!(
-            "run `",
-            command_name!("init --from"),
-            "` in a container of Milvus's pod"
-        ));
-    }
-
     let all = workloads.iter().filter(|other| is_milvus(other, workloads));
     let (unlabeled, labeled): (Vec<&Workload>, Vec<&Workload>) =
         all.partition(|one| one.label(INSTANCE_LABEL).is_empty());
     let others: BTreeSet<&str> = labeled.iter().map(|other| other.label(INSTANCE_LABEL)).collect();
     let next = if let Some(one) = unlabeled.first() {
-        let name = &one.name;
-        format!(
-            "label each Deployment of Milvus: kubectl -n {namespace} label deployment {name} {INSTANCE_LABEL}={release}"
-        )
+        format!("label each workload of Milvus: kubectl -n {namespace} label {} {INSTANCE_LABEL}={release}", one.key())
     } else if others.is_empty() {
         "list all installations with `helm list --all-namespaces`, or with `kubectl get milvus --all-namespaces`"
             .to_owned()

@@ -33,10 +33,6 @@ impl WorkerPod {
         container["stdin"] = true.into();
         container["stdinOnce"] = true.into();
 
-        let templates = items(&agent.object["spec"]["volumeClaimTemplates"]).iter().map(|template| {
-            let name = text(&template["metadata"]["name"]);
-            json!({"name": name, "persistentVolumeClaim": {"claimName": format!("{name}-{}-0", agent.name)}})
-        });
         let adapt = |mut volume: Value| {
             if volume["secret"].is_object() {
                 // The worker may run as the user of Milvus or of the store.
@@ -51,7 +47,7 @@ impl WorkerPod {
         };
 
         let mut spec = agent.pod().clone();
-        spec["volumes"] = items(&agent.pod()["volumes"]).iter().cloned().chain(templates).map(adapt).collect();
+        spec["volumes"] = agent.list_volumes().map(adapt).collect();
         remove_fields(&mut spec, &["affinity", "topologySpreadConstraints", "nodeName"]);
         spec["containers"] = json!([container]);
         spec["restartPolicy"] = "Never".into();
@@ -73,6 +69,19 @@ impl WorkerPod {
     /// Makes the container wait for `kubectl exec`, whose output goes to no log.
     pub(super) fn wait_for_exec(&mut self) {
         self.spec["containers"][0]["command"] = json!(["sleep", WAITING_WORKER_LIFE_SECS.to_string()]);
+    }
+
+    /// Makes the container wait for `kubectl exec` in an empty folder in memory, where private keys may be put. The
+    /// container ends after a period at whose start and end no command ran, however long a command takes.
+    pub(super) fn wait_for_command(&mut self, folder: &str) {
+        let wait = format!(
+            "idle=0; while [ $idle -lt 2 ]; do set -- /proc/[0-9]*; idle=$(($# > 1 ? 0 : idle + 1)); \
+             sleep {WAITING_WORKER_LIFE_SECS}; done"
+        );
+        self.spec["containers"][0]["command"] = json!(["sh", "-c", wait]);
+        self.spec["containers"][0]["workingDir"] = folder.into();
+        let volume = json!({"emptyDir": {"medium": "Memory"}});
+        self.mount(&Mount { mount: json!({}), volume: Some(volume) }, folder, true);
     }
 
     /// Mounts a volume of another workload at `path`, in place of what is there.

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::Objects;
-use crate::json::items;
+use crate::json::{items, text};
 use crate::limits::REQUEST_TIMEOUT_FLAG;
 use crate::{Result, Tool};
 
@@ -32,6 +32,13 @@ impl Kubectl {
     /// Runs a command that makes one request, within the time limit of requests.
     pub(crate) fn request(&self, args: &[&str]) -> Result<String> {
         self.tool.run(&[args, &[REQUEST_TIMEOUT_FLAG]].concat())
+    }
+
+    /// The names of the PVCs that a new pod can use.
+    pub(super) fn list_usable_claims(&self) -> Result<Vec<String>> {
+        let claims = self.list("persistentvolumeclaims", "")?;
+        let usable = claims.iter().filter(|claim| claim["metadata"]["deletionTimestamp"].is_null());
+        Ok(usable.map(|claim| text(&claim["metadata"]["name"]).to_owned()).collect())
     }
 
     /// Creates or updates an object.

@@ -39,7 +39,7 @@ pub(super) fn read_store(
             .store
             .as_ref()
             .ok_or_else(|| Error::unsupported("etcd is not a StatefulSet in Milvus's namespace"))?;
-        if set.object["spec"]["persistentVolumeClaimRetentionPolicy"]["whenScaled"] == "Delete" {
+        if set.loses_claims_at_stop() {
             return Err(Error::unsupported(
                 "stopping etcd would delete its PVCs (persistentVolumeClaimRetentionPolicy)",
             ));
@@ -95,20 +95,15 @@ pub(super) fn replicas(release: &Release, member_count: usize) -> Replicas {
     let size = |(at, workload): (usize, &Workload)| {
         // The operator knows the sizes of its other Deployments, some of which must stay empty.
         let is_needed = at == 0 || (release.settings.mode == Mode::Cluster && !release.is_operated);
-        (key_of(workload), if is_stopped { u32::from(is_needed) } else { workload.replicas })
+        (workload.key(), if is_stopped { u32::from(is_needed) } else { workload.replicas })
     };
 
     let mut replicas: Replicas = release.milvus.iter().enumerate().map(size).collect();
-    replicas.extend(release.agent.iter().map(|agent| (key_of(agent), agent.replicas.max(1))));
+    replicas.extend(release.agent.iter().map(|agent| (agent.key(), agent.replicas.max(1))));
     replicas.extend(
-        release.store.iter().map(|set| (key_of(set), u32::try_from(member_count).unwrap_or(1).max(set.replicas))),
+        release.store.iter().map(|set| (set.key(), u32::try_from(member_count).unwrap_or(1).max(set.replicas))),
     );
     replicas
-}
-
-/// A workload as `kubectl` names it.
-pub(super) fn key_of(workload: &Workload) -> String {
-    format!("{}/{}", workload.kind.to_lowercase(), workload.name)
 }
 
 fn persistent_mount(workload: &Workload, path: &str) -> Option<Mount> {

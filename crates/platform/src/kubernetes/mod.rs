@@ -2,11 +2,13 @@
 
 mod bitnami;
 mod discover;
+mod installation;
 mod job;
 mod journal;
 mod kubectl;
 mod layout;
 mod neighbors;
+mod relay;
 mod site;
 mod stop;
 #[cfg(test)]
@@ -17,8 +19,10 @@ mod workload;
 use std::str::FromStr;
 
 pub(crate) use discover::{Objects, discover, read_agent_secrets};
+pub use installation::Installation;
 pub(crate) use job::draft_job;
 pub use kubectl::Kubectl;
+pub use relay::CommandPod;
 pub use site::KubernetesSite;
 use workload::has_labels;
 pub(crate) use workload::{Mount, Workload, has_ended};
@@ -26,6 +30,7 @@ pub(crate) use workload::{Mount, Workload, has_ended};
 use crate::init::Record;
 use crate::limits::NAME_BYTES_MAX;
 use crate::settings::MilvusSettings;
+use crate::{Error, ErrorKind, Result};
 
 /// A Helm release or a `Milvus` resource, written as `NAMESPACE/NAME`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,7 +74,7 @@ pub(crate) struct Release {
     pub(crate) version: Option<String>,
     /// Whether Milvus's operator manages it.
     pub(crate) is_operated: bool,
-    /// Milvus's Deployments. The first one serves clients.
+    /// Milvus's workloads. The first one serves clients.
     pub(crate) milvus: Vec<Workload>,
     /// The `StatefulSet` behind `etcd.endpoints`, if it is in this namespace.
     pub(crate) store: Option<Workload>,
@@ -79,6 +84,19 @@ pub(crate) struct Release {
     pub(crate) service: Option<String>,
     /// What `init` remembers, with the overrides that `settings` include.
     pub(crate) record: Record,
+}
+
+impl Release {
+    fn require_agent(&self, namespace: &str) -> Result<&Workload> {
+        self.agent.as_ref().ok_or_else(|| {
+            let full_name = format!("{namespace}/{}", self.name);
+            let cause = format!("{full_name} has no backup agent, so the archive's address is unknown");
+            Error::new(ErrorKind::NotFound, cause).advise(format!(
+                "run `{}` with the existing archive",
+                eyrie_text::command!("init --kubernetes {} --archive ADDRESS", full_name)
+            ))
+        })
+    }
 }
 
 /// Whether this is a name that cannot be mistaken for a flag, or for a part of a label selector.

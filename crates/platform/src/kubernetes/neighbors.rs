@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::job::claim_of;
-use super::layout::{key_of, milvus_mounts};
+use super::layout::milvus_mounts;
 use super::{Kubectl, Objects, Release, ReleaseName, Workload, discover};
 use crate::json::{items, text};
 use crate::limits::REQUEST_TIMEOUT_FLAG;
@@ -56,7 +56,7 @@ pub(super) fn find(kubectl: &Kubectl, release: &Release, named: Option<&str>) ->
             Ok(other) => compare(own, Placed { namespace, release: &other }),
             Err(_) => Neighbor { name: format!("{namespace}/{name}"), ..Neighbor::default() },
         };
-        let stop = there.tool.command_line(&["scale", &key_of(&agent), "--replicas=0"]);
+        let stop = there.tool.command_line(&["scale", &agent.key(), "--replicas=0"]);
         neighbors.push(Neighbor { stop_agent: (agent.replicas > 0).then_some(stop), ..neighbor });
     }
     Ok(neighbors)

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use eyrie_text::command;
 use serde_json::Value;
 
 use super::job::{RECOVERY_LABEL, WorkerPod, claim_of};
 use super::journal::StoredJournal;
-use super::layout::{self, MemberVolume, key_of};
+use super::layout::{self, MemberVolume};
 use super::stop::{self, Remains};
 use super::{Kubectl, Mount, Objects, Release, Workload, discover, neighbors, worker};
 use crate::json::text;
@@ -44,24 +43,22 @@ impl KubernetesSite {
     pub fn open(kubectl: Kubectl, name: &str, timeout: Duration) -> Result<Self> {
         let release = discover(&kubectl, name, &Overrides::default())?;
         let full_name = format!("{}/{name}", kubectl.namespace());
-        let Some(agent) = release.agent.clone() else {
-            let cause = format!("{full_name} has no backup agent, so the archive's address is unknown");
-            return Err(Error::new(ErrorKind::NotFound, cause).advise(format!(
-                "run `{}` with the existing archive",
-                command!("init --kubernetes {} --archive ADDRESS", full_name)
-            )));
-        };
+        let agent = release.require_agent(kubectl.namespace())?.clone();
+        if let Some(set) = release.milvus.iter().find(|workload| workload.loses_claims_at_stop()) {
+            return Err(Error::unsupported(format!("stopping Milvus would delete the PVCs of {}", set.key()))
+                .advise("set persistentVolumeClaimRetentionPolicy.whenScaled to Retain in that StatefulSet"));
+        }
 
         let stored = StoredJournal::read(&kubectl, name)?;
         // what runs may have been scaled since the journal was written
         let size_before = |workload: &Workload| {
-            stored.journal().filter(|_| workload.replicas == 0)?.replicas.get(&key_of(workload)).copied()
+            stored.journal().filter(|_| workload.replicas == 0)?.replicas.get(&workload.key()).copied()
         };
         let store = layout::read_store(&kubectl, &release, release.store.as_ref().and_then(size_before));
         let member_volumes = store.as_ref().map(|(_, volumes)| volumes.clone()).unwrap_or_default();
         let mut replicas = layout::replicas(&release, member_volumes.len());
         let workloads = release.milvus.iter().chain(&release.store).chain(&release.agent);
-        replicas.extend(workloads.filter_map(|workload| Some((key_of(workload), size_before(workload)?))));
+        replicas.extend(workloads.filter_map(|workload| Some((workload.key(), size_before(workload)?))));
 
         let layout = Layout {
             name: full_name,
@@ -93,7 +90,7 @@ impl KubernetesSite {
     }
 
     fn scale(&self, workload: &Workload, replicas: u32) -> Result<()> {
-        self.kubectl.request(&["scale", &key_of(workload), &format!("--replicas={replicas}")]).map(drop)
+        self.kubectl.request(&["scale", &workload.key(), &format!("--replicas={replicas}")]).map(drop)
     }
 
     fn annotate_operated(&self, part: Part, annotation: &str) -> Result<()> {
@@ -102,13 +99,6 @@ impl KubernetesSite {
         }
         let args = ["annotate", "--overwrite", "milvuses.milvus.io", &self.release.name, annotation];
         self.kubectl.request(&args).map(drop)
-    }
-
-    /// The claims that a new pod can use.
-    fn usable_claims(&self) -> Result<Vec<String>> {
-        let claims = self.kubectl.list("persistentvolumeclaims", "")?;
-        let usable = claims.iter().filter(|claim| claim["metadata"]["deletionTimestamp"].is_null());
-        Ok(usable.map(|claim| text(&claim["metadata"]["name"]).to_owned()).collect())
     }
 
     /// Creates the claim of a member if it was deleted, as its `StatefulSet` would.
@@ -127,7 +117,7 @@ impl KubernetesSite {
     }
 
     fn worker_pod(&self, access: Access, archive_folder: Option<&str>) -> Result<WorkerPod> {
-        let claims = self.usable_claims()?;
+        let claims = self.kubectl.list_usable_claims()?;
         let mut of_milvus = self.milvus_mounts.iter().filter_map(|mount| claim_of(mount.volume.as_ref()?));
         if let Some(missing) = of_milvus.find(|claim| !claims.iter().any(|usable| usable == claim)) {
             return Err(Error::new(ErrorKind::NotFound, format!("Milvus's PVC {missing} was deleted"))
@@ -209,7 +199,7 @@ impl Site for KubernetesSite {
 
     fn start(&mut self, part: Part, replicas: &Replicas) -> Result<()> {
         for workload in self.workloads(part) {
-            self.scale(workload, replicas.get(&key_of(workload)).copied().unwrap_or(1))?;
+            self.scale(workload, replicas.get(&workload.key()).copied().unwrap_or(1))?;
         }
         self.annotate_operated(part, &format!("{PAUSE_ANNOTATION}-"))
     }

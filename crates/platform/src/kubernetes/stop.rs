@@ -4,7 +4,6 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use super::layout::key_of;
 use super::{Kubectl, Objects, Workload, has_ended, has_labels};
 use crate::json::{items, text};
 use crate::limits::{KUBELET_KILL_LIMIT, MILVUS_STOP_GRACE, REQUEST_TIMEOUT_FLAG};
@@ -28,7 +27,7 @@ impl Remains {
             let is_selected = |one: &Workload| has_labels(pod, &one.object["spec"]["selector"]["matchLabels"]);
             workloads.iter().any(is_selected) && !has_ended(pod)
         };
-        let is_scaled = |now: &Workload| now.replicas > 0 && workloads.iter().any(|one| key_of(one) == key_of(now));
+        let is_scaled = |now: &Workload| now.replicas > 0 && workloads.iter().any(|one| one.key() == now.key());
 
         let all = kubectl.list("deployments,statefulsets,pods", "")?;
         let (pods, others): (Vec<Value>, Vec<Value>) = all.into_iter().partition(|object| object["kind"] == "Pod");
@@ -72,7 +71,7 @@ pub(super) fn await_stop(kubectl: &Kubectl, workloads: &[Workload], may_kill: bo
     let stopped = wait_until(limit, || {
         let remains = Remains::read(kubectl, workloads)?;
         if let Some(workload) = remains.scaled.first() {
-            let cause = format!("another program has scaled {} up again", key_of(workload));
+            let cause = format!("another program has scaled {} up again", workload.key());
             return Err(Error::new(ErrorKind::Failed, cause).advise(advise_pause(kubectl.namespace(), workload)));
         }
         if remains.pods.is_empty() {
@@ -113,7 +112,7 @@ pub(super) fn advise_pause(namespace: &str, workload: &Workload) -> String {
             "pause the controller that manages the workload: `argocd app set NAME --sync-policy none`, `flux \
              suspend`, or KEDA's annotation autoscaling.keda.sh/paused-replicas=0. `kubectl --namespace={namespace} \
              get {} --show-managed-fields -o yaml` shows which controller sets the replicas",
-            key_of(workload)
+            workload.key()
         )
     };
     let pause = flux("helm", "helmrelease").or_else(|| flux("kustomize", "kustomization")).or_else(argo);

@@ -111,16 +111,29 @@ fn all_components_are_found_under_another_name() {
 }
 
 #[test]
-fn a_milvus_that_cannot_be_used_is_named_with_the_cause() {
-    let milvus = deployment("standalone", &json!({"args": ["milvus", "run", "standalone"]}));
-    let refuse = |milvus: Value| discover(&namespace("r-etcd:2379", vec![milvus]), "r").unwrap_err().to_string();
+fn a_milvus_without_the_label_of_a_release_is_named() {
+    let mut milvus = deployment("standalone", &json!({"args": ["milvus", "run", "standalone"]}));
+    milvus["metadata"]["labels"] = json!({});
 
-    let mut set = milvus.clone();
-    set["kind"] = "StatefulSet".into();
-    assert!(refuse(set).contains("StatefulSet r-milvus-standalone"));
-    let mut unlabeled = milvus;
-    unlabeled["metadata"]["labels"] = json!({});
-    assert!(refuse(unlabeled).contains("label deployment r-milvus-standalone app.kubernetes.io/instance=r"));
+    let error = discover(&namespace("r-etcd:2379", vec![milvus]), "r").unwrap_err().to_string();
+    assert!(error.contains("label deployment/r-milvus-standalone app.kubernetes.io/instance=r"), "{error}");
+}
+
+#[test]
+fn a_stateful_set_is_milvus_only_if_it_runs_milvus() {
+    let mounts = json!([{"name": "data", "mountPath": "/var/lib/milvus"}]);
+    let mut milvus =
+        deployment("standalone", &json!({"args": ["milvus", "run", "standalone"], "volumeMounts": mounts}));
+    milvus["spec"]["volumeClaimTemplates"] = json!([{"metadata": {"name": "data"}}]);
+    let mut queue = deployment("woodpecker", &json!({"args": ["woodpecker"]}));
+    for set in [&mut milvus, &mut queue] {
+        set["kind"] = "StatefulSet".into();
+    }
+
+    let release = discover(&namespace("r-etcd:2379", vec![queue, milvus]), "r").unwrap();
+    assert_eq!(release.milvus.iter().map(Workload::key).collect::<Vec<_>>(), ["statefulset/r-milvus-standalone"]);
+    let volume = release.milvus[0].mount_of("/var/lib/milvus/rdb_data").unwrap().volume.unwrap();
+    assert_eq!(volume["persistentVolumeClaim"]["claimName"], "data-r-milvus-standalone-0");
 }
 
 #[test]

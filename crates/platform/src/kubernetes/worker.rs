@@ -147,12 +147,7 @@ impl Workers<'_> {
                 continue;
             }
 
-            let conditions =
-                items(&pod["status"]["conditions"]).iter().filter(|condition| condition["type"] == "PodScheduled");
-            let mut causes = conditions
-                .map(|condition| &condition["message"])
-                .chain([&state["waiting"]["message"], &state["waiting"]["reason"]]);
-            causes.find_map(Value::as_str).unwrap_or("its pod is being created").clone_into(&mut cause);
+            explain_wait(pod).clone_into(&mut cause);
         }
         Ok((self.begun.len() < count).then_some(cause))
     }
@@ -223,6 +218,14 @@ fn wait_through_outages<T>(limit: Duration, mut check: impl FnMut() -> Result<Op
         Err(error) if responded_at.elapsed() >= limit => Err(error),
         Err(_) => Ok(Err(String::new())),
     })
+}
+
+/// Why a pod has not started yet.
+pub(super) fn explain_wait(pod: &Value) -> &str {
+    let waiting = &state_of(pod)["waiting"];
+    let conditions = items(&pod["status"]["conditions"]).iter().filter(|condition| condition["type"] == "PodScheduled");
+    let mut causes = conditions.map(|condition| &condition["message"]).chain([&waiting["message"], &waiting["reason"]]);
+    causes.find_map(Value::as_str).unwrap_or("its pod is being created")
 }
 
 fn state_of(pod: &Value) -> &Value {

@@ -28,7 +28,7 @@ pub(crate) struct Workload {
 pub(crate) struct Mount {
     /// The entry of `volumeMounts`.
     pub(crate) mount: Value,
-    /// The entry of `volumes`; none for a claim template of a `StatefulSet`.
+    /// The entry of `volumes`, for the first pod; none if the manifest has none.
     pub(crate) volume: Option<Value>,
 }
 
@@ -42,6 +42,26 @@ impl Workload {
             replicas: replicas.unwrap_or(1),
             object,
         }
+    }
+
+    /// Its name for `kubectl`, such as `deployment/milvus`.
+    pub(crate) fn key(&self) -> String {
+        format!("{}/{}", self.kind.to_lowercase(), self.name)
+    }
+
+    /// Whether Kubernetes deletes the PVCs of its pods when it is scaled down.
+    pub(crate) fn loses_claims_at_stop(&self) -> bool {
+        self.object["spec"]["persistentVolumeClaimRetentionPolicy"]["whenScaled"] == "Delete"
+    }
+
+    /// The volumes of its first pod, including those that a `StatefulSet` creates from its templates.
+    pub(crate) fn list_volumes(&self) -> impl Iterator<Item = Value> {
+        let of_templates = items(&self.object["spec"]["volumeClaimTemplates"]).iter().map(|template| {
+            let name = text(&template["metadata"]["name"]);
+            let first = self.object["spec"]["ordinals"]["start"].as_u64().unwrap_or(0);
+            json!({"name": name, "persistentVolumeClaim": {"claimName": format!("{name}-{}-{first}", self.name)}})
+        });
+        items(&self.pod()["volumes"]).iter().cloned().chain(of_templates)
     }
 
     /// The specification of its pods.
@@ -67,7 +87,7 @@ impl Workload {
     /// The mount of the first container that contains this path.
     pub(crate) fn mount_of(&self, path: &str) -> Option<Mount> {
         let mount = innermost_mount(&self.container()["volumeMounts"], "mountPath", path)?;
-        Some(Mount { mount: mount.clone(), volume: self.volume(mount).cloned() })
+        Some(Mount { mount: mount.clone(), volume: self.list_volumes().find(|one| one["name"] == mount["name"]) })
     }
 
     /// The environment of the first container in the pod with this name. Of the fields of a pod, only its name and its

@@ -6,7 +6,7 @@ use eyrie_text::{ArchiveFlags, ProposedCommand, command, command_name, plural, p
 
 use super::task::{Collection, Findings, Live, Loss, Preview};
 use super::{Layout, Options, QueueLayout, StoreLayout};
-use crate::{AGENT_CONFIG, Error, Result};
+use crate::{Error, Result};
 
 /// What a recovery must do.
 #[derive(Debug, Clone)]
@@ -344,11 +344,11 @@ impl Case<'_> {
         is_same_timeline && list_ids(&live.collections) == list_ids(&preview.collections)
     }
 
-    /// Another command that needs the agent's configuration.
+    /// Another command that needs the agent's configuration. Where `init` ran, the command finds the agent by itself.
     fn command_of_agent(&self, command: &ProposedCommand) -> String {
         match &self.layout.store {
             Ok(store) if store.members.is_empty() => format!("`{command}` with the same configuration"),
-            _ => format!("`{} --config {AGENT_CONFIG}` in the agent's container", command.on(&ArchiveFlags::default())),
+            _ => format!("`{}` in the folder where you ran `init`", command.on(&ArchiveFlags::default())),
         }
     }
 

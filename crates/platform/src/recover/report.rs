@@ -9,7 +9,10 @@ use serde::Serialize;
 use super::diagnosis::Case;
 use super::task::{Collection, Preview, Restored, StoreFormat, StoredPointChoice, Verified};
 use super::{Journal, Options, Part, QueueLayout, Step};
-use crate::limits::COLLECTIONS_SHOWN_MAX;
+use crate::limits::{COLLECTIONS_SHOWN_MAX, SUMMARY_LINES_MAX};
+
+/// The beginning of a plan's line about a collection.
+const COLLECTION_LINE: &str = "  collection     ";
 
 /// The result of a recovery that has started Milvus.
 #[derive(Debug, Clone, Serialize)]
@@ -51,21 +54,29 @@ impl Report {
     }
 }
 
-impl fmt::Display for Report {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl Report {
+    /// The report without revisions, and with only the first of the checks that have passed.
+    pub fn summary(&self) -> impl fmt::Display {
+        fmt::from_fn(|f| self.write(f, false))
+    }
+
+    fn write(&self, f: &mut fmt::Formatter<'_>, has_details: bool) -> fmt::Result {
         write_warnings(f, &self.warnings)?;
         f.write_str(if self.ok { "Recovered: " } else { "NOT VERIFIED. Milvus was started after this restore: " })?;
         // An interrupted attempt may have copied objects too, so their number is only in JSON.
         match &self.restored {
             Some(Restored { revision, time, rows_until, .. }) => {
+                let point =
+                    if has_details { format!("revision {revision} ({time})") } else { format!("Milvus as of {time}") };
                 let rows = rows_until.as_ref().map(|until| format!(", and all writes up to {until}"));
-                writeln!(f, "revision {revision} ({time}){}.", rows.unwrap_or_default())?;
+                writeln!(f, "{point}{}.", rows.unwrap_or_default())?;
             }
             None => writeln!(f, "the missing objects.")?,
         }
 
         write_list(f, "Failed checks:", &self.checks.failed)?;
-        write_list(f, "Checked:", &self.checks.passed)?;
+        let passed = self.checks.passed.clone();
+        write_list(f, "Checked:", &if has_details { passed } else { shorten_to(passed, SUMMARY_LINES_MAX) })?;
         write_list(f, "Not restored:", &self.lost)?;
         write_list(f, "Previous files, to be deleted when you no longer need them:", &self.moved)?;
         self.undo.iter().try_for_each(|undo| writeln!(f, "\nTo undo: {undo}."))?;
@@ -80,7 +91,46 @@ impl fmt::Display for Report {
     }
 }
 
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.write(f, true)
+    }
+}
+
 impl Journal {
+    /// The plan with only the first collections, and with only the steps that the user must know of.
+    pub fn summary(&self) -> impl fmt::Display {
+        fmt::from_fn(move |f| {
+            if self.runs > 0 {
+                return write!(f, "{self}");
+            }
+            let (lost, warnings) = self.losses_and_warnings();
+            write_warnings(f, &warnings)?;
+
+            let (collections, others): (Vec<String>, Vec<String>) =
+                self.summary.iter().cloned().partition(|line| line.starts_with(COLLECTION_LINE));
+            let (notes, mut lines): (Vec<String>, Vec<String>) =
+                others.into_iter().partition(|line| line == ROW_RANGES_NOTE);
+            lines.retain(|line| collections.is_empty() || !line.starts_with("  and "));
+            let has_more = collections.len() > SUMMARY_LINES_MAX;
+            lines.extend(collections.into_iter().take(SUMMARY_LINES_MAX));
+            lines.extend(has_more.then(|| "  and more collections, which -v lists".to_owned()));
+            lines.iter().chain(&notes).try_for_each(|line| writeln!(f, "{line}"))?;
+            write_list(f, "Not restored:", &lost)?;
+
+            let is_notable = |step: &&Step| {
+                matches!(step, Step::Stop(_) | Step::AwaitEmptyQueue(_) | Step::ClearQueue(_) | Step::AwaitOwnRestore)
+            };
+            let notable: Vec<String> = self.steps.iter().filter(is_notable).map(ToString::to_string).collect();
+            write_list(f, "On the way, this command will:", &notable)
+        })
+    }
+
+    /// The first line of the plan, which says what is restored and why.
+    pub fn headline(&self) -> &str {
+        self.summary.first().map_or("", String::as_str)
+    }
+
     fn losses_and_warnings(&self) -> (Vec<String>, Vec<String>) {
         ([&self.lost[..], &self.undone].concat(), [&self.restore_warnings[..], &self.warnings].concat())
     }
@@ -168,14 +218,14 @@ pub(super) fn summarize_restore(
     };
 
     let mut summary = vec![
-        format!("{} will be restored, because {reason}.", case.layout.name),
-        format!("  point in time  {}, revision {} of timeline {}", preview.time, preview.revision, preview.timeline),
+        format!("The Milvus `{}` will be restored, because {reason}.", case.layout.name),
+        format!("  point in time  {}", preview.time),
         format!("  metadata       {store}"),
         format!("  objects        {objects}"),
         format!("  message queue  {queue}"),
     ];
     let line =
-        |collection: &Collection| format!("  collection     {}: {}", printable(&collection.name), rows(collection));
+        |collection: &Collection| format!("{COLLECTION_LINE}{}: {}", printable(&collection.name), rows(collection));
     summary.extend(shorten(preview.collections.iter().map(line).collect()));
     if preview.collections.iter().map(bound_rows).any(|rows| rows.start() < rows.end()) {
         summary.push(ROW_RANGES_NOTE.to_owned());
@@ -290,9 +340,13 @@ fn bound_rows(collection: &Collection) -> std::ops::RangeInclusive<u64> {
     collection.counted.clone().unwrap_or(collection.rows.saturating_sub(collection.deletes)..=collection.rows)
 }
 
-fn shorten(mut lines: Vec<String>) -> Vec<String> {
-    if lines.len() > COLLECTIONS_SHOWN_MAX {
-        let more = lines.split_off(COLLECTIONS_SHOWN_MAX).len();
+fn shorten(lines: Vec<String>) -> Vec<String> {
+    shorten_to(lines, COLLECTIONS_SHOWN_MAX)
+}
+
+fn shorten_to(mut lines: Vec<String>, limit: usize) -> Vec<String> {
+    if lines.len() > limit {
+        let more = lines.split_off(limit).len();
         lines.push(format!("  and {more} more"));
     }
     lines

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::layers::normalize;
 use super::table::FOLLOWED;
 use super::{EffectiveSettings, FILES, Layers, MilvusSettings, Mode};
+use crate::init::Locations;
 
 /// If a report hides one of these, its default would look like a move of Milvus.
 const LOCATIONS: [&str; 12] = [
@@ -22,6 +23,13 @@ const LOCATIONS: [&str; 12] = [
     "mq.type",
     "pulsar.address",
     "rocksmq.path",
+];
+
+/// The settings that are the same from wherever Milvus is reached, each after its key in `eyrie.yaml`.
+const NAMES: [(&str, &str); 3] = [
+    ("milvus.root", "etcd.rootPath"),
+    ("milvus.bucket.url", "minio.bucketName"),
+    ("milvus.root-path", "minio.rootPath"),
 ];
 
 /// The settings of connections, without secrets.
@@ -49,11 +57,39 @@ impl RunningSettings {
         is_complete.then_some(Self(settings.values))
     }
 
+    /// Whether a setting is among those that [`Self::list_other_names`] can return.
+    pub fn is_name(setting: &str) -> bool {
+        NAMES.iter().any(|(_, name)| *name == setting)
+    }
+
+    /// The root paths and the bucket, as `NAME=VALUE`, that differ from an agent's.
+    pub fn list_other_names(&self, agent: &Locations) -> Vec<String> {
+        let Some(own) = self.resolve(Mode::Standalone) else { return Vec::new() };
+        let differences = Locations::of(&own).keep_names().compare(&agent.clone().keep_names());
+        let differing = NAMES.iter().filter(|(key, _)| differences.iter().any(|difference| difference.key == *key));
+        differing.filter_map(|(_, name)| Some(format!("{name}={}", self.0.get(*name)?))).collect()
+    }
+
     /// Interprets them; `None` if they are invalid.
     pub fn resolve(&self, mode: Mode) -> Option<MilvusSettings> {
         let mut layers = Layers::default();
         layers.add_file(FILES[0], "", "").ok()?;
         self.0.iter().for_each(|(name, value)| layers.add_value(name.clone(), value.clone()));
         layers.resolve(mode).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_names_that_differ_from_the_agents_are_listed() {
+        let report = br#"{"etcdendpoints": "etcd:2379[FileSource]", "etcdrootpath": "by-dev[FileSource]",
+            "miniobucketname": "documents[EnvironmentSource]"}"#;
+        let running = RunningSettings::parse(report).unwrap();
+        let agent = Locations::of_config("milvus: {root: by-dev, bucket: 's3://a-bucket'}");
+
+        assert_eq!(running.list_other_names(&agent), ["minio.bucketName=documents"]);
     }
 }

@@ -1,8 +1,10 @@
 //! Plans and reports as text, and the words that users type.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::str::FromStr;
 
+use eyrie_archive::UnixMillis;
 use eyrie_milvus_backup as logical;
 use eyrie_repository::archive::point_in_time::{format_at, parse_at_or_label};
 use eyrie_repository::wording::{duration, plural};
@@ -13,7 +15,7 @@ use super::{
     CollectionPlan, CollectionReport, ExportPlan, PlannedCollection, ReplayedWrites, RestorePoint, RestoredCollection,
     Selection, TargetAction,
 };
-use crate::limits::{NAME_LEN_MAX, NAMES_SHOWN_MAX};
+use crate::limits::{NAME_LEN_MAX, NAMES_SHOWN_MAX, SUMMARY_COLLECTIONS_MAX};
 use crate::render::{Operation, Renderer, write_list};
 
 const BEFORE_DROP: &str = "before-drop";
@@ -74,6 +76,67 @@ pub(super) fn refusal(error: logical::Error) -> Error {
     Error::new(ErrorKind::Request, &error.what).advise(error.next_step().to_owned()).caused_by(error)
 }
 
+impl CollectionPlan {
+    /// The plan without its details.
+    pub fn summary(&self) -> impl fmt::Display {
+        fmt::from_fn(|f| {
+            write!(f, "{}", self.warnings)?;
+            writeln!(f, "Restore into Milvus at {}:", self.milvus)?;
+            let (shown, others) = self.collections.split_at(self.collections.len().min(SUMMARY_COLLECTIONS_MAX));
+            for collection in shown {
+                let action = match collection.action {
+                    TargetAction::Create => "creates",
+                    TargetAction::Replace => "replaces",
+                    TargetAction::AddPartition => "adds a partition to",
+                    TargetAction::Resume => "completes the interrupted restore of",
+                };
+                let rows = plural_range(&collection.bound_rows(), "row");
+                let (source, time) = (printable(&collection.source), collection.end_ms().to_readable());
+                writeln!(f, "  {action} {}: {rows} of {source}, as of {time}", collection.target)?;
+            }
+            if !others.is_empty() {
+                writeln!(f, "  and {}", plural(others.len() as u64, "other collection"))?;
+            }
+            write_list(f, "Notes:", &self.notes)
+        })
+    }
+}
+
+impl PlannedCollection {
+    fn bound_rows(&self) -> RangeInclusive<u64> {
+        self.live_rows.map_or(self.rows.saturating_sub(self.deletes)..=self.rows, |rows| rows..=rows)
+    }
+
+    /// The time up to which the restored collection has its writes.
+    fn end_ms(&self) -> UnixMillis {
+        self.verdict.replayed.as_ref().map_or(self.at_ms, |replayed| replayed.until_ms)
+    }
+}
+
+impl CollectionReport {
+    /// The report with the times of its `plan`. Of many collections, only those that need attention are named.
+    pub fn summary(&self, plan: &CollectionPlan) -> impl fmt::Display {
+        fmt::from_fn(|f| {
+            write!(f, "{}", self.warnings)?;
+            let mut others = 0;
+            for (position, restored) in self.collections.iter().enumerate() {
+                let needs_attention =
+                    !restored.complete || !restored.left_to_do.is_empty() || restored.replaced.is_some();
+                match plan.collections.iter().find(|planned| planned.target == restored.target) {
+                    _ if position >= SUMMARY_COLLECTIONS_MAX && !needs_attention => others += 1,
+                    Some(planned) => restored.write(f, &format!("as of {}", planned.end_ms().to_readable()))?,
+                    None => write!(f, "{restored}")?,
+                }
+            }
+            if others > 0 {
+                writeln!(f, "Also restored: {}.", plural(others, "other collection"))?;
+            }
+            writeln!(f, "This took {}.", duration(self.took_ms))?;
+            write_list(f, "Notes:", &plan.notes)
+        })
+    }
+}
+
 impl fmt::Display for CollectionPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.warnings)?;
@@ -116,8 +179,7 @@ impl fmt::Display for PlannedCollection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { source, revision, at_ms, timeline, .. } = self;
         writeln!(f, "{} at revision {revision} ({at_ms}), timeline {timeline}", printable(source))?;
-        let rows = self.live_rows.map_or(self.rows.saturating_sub(self.deletes)..=self.rows, |rows| rows..=rows);
-        writeln!(f, "  {} in {}", plural_range(&rows, "row"), plural(self.segments, "segment"))?;
+        writeln!(f, "  {} in {}", plural_range(&self.bound_rows(), "row"), plural(self.segments, "segment"))?;
         if let Some(ReplayedWrites { until_ms, inserts, deletes }) = self.verdict.replayed {
             let (inserts, deletes) = (plural(inserts, "insert"), plural(deletes, "delete"));
             writeln!(f, "  with the unflushed writes up to {until_ms}, from the row log: {inserts}, {deletes}")?;
@@ -150,6 +212,13 @@ impl fmt::Display for CollectionReport {
 
 impl fmt::Display for RestoredCollection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.write(f, &format!("from revision {}", self.revision))
+    }
+}
+
+impl RestoredCollection {
+    /// `point` says from which point in time it is.
+    fn write(&self, f: &mut fmt::Formatter<'_>, point: &str) -> fmt::Result {
         let verb = if self.complete { "Restored" } else { "Restored IN PART:" };
         let partition = self.partition.as_ref().map(|name| format!("the partition {name} of ")).unwrap_or_default();
         let searched = match (self.loaded, self.search_results) {
@@ -160,7 +229,7 @@ impl fmt::Display for RestoredCollection {
             (true, Some(results)) => format!("a test search returned {}", plural(results as u64, "result")),
         };
         let rows = plural(self.rows, "row");
-        writeln!(f, "{verb} {partition}{} from revision {}: {rows}, {searched}.", self.target, self.revision)?;
+        writeln!(f, "{verb} {partition}{} {point}: {rows}, {searched}.", self.target)?;
         if !self.aliases.is_empty() {
             writeln!(f, "  aliases: {}", self.aliases.join(", "))?;
         }

@@ -60,7 +60,7 @@ async fn the_command_takes_a_bounded_number_of_round_trips_for_five_and_fifty_ho
         faults.delay_transfers(Duration::from_secs(1));
         faults.delay_listings(Duration::from_secs(1));
 
-        // the steps of `eyrie backup history`, with a run of deletes for which it offers an undo
+        // the steps of `eyrie history`, with a run of deletes for which it offers an undo
         let (archive, began) = (Archive::of(&bucket), Instant::now());
         let reading = archive.read_catalog().await.unwrap();
         list_written_seconds(&config, &archive).await;

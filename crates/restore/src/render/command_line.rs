@@ -80,7 +80,7 @@ impl CommandLine {
     /// The command for a shell.
     pub(super) fn to_shell(&self) -> String {
         let words: String = self.flags.iter().flatten().map(|word| format!(" {}", shell_word(word))).collect();
-        format!("eyrie backup {}{words}", self.verb)
+        format!("{} {}{words}", eyrie_text::name_program(&self.verb), self.verb)
     }
 
     /// Another command on the same archive, with those of the flags `names` that this one has.
@@ -116,7 +116,7 @@ mod tests {
 
         let changed =
             typed.at(RequestedPoint::revision(TimelineId(1), Revision(7))).with_other_target("-2").without(&["-n"]);
-        let expected = "`eyrie backup restore --to etcd-snapshot 'my file-2' --config e.yaml --timeline 1 --at 7`";
+        let expected = "`eyrie restore --to etcd-snapshot 'my file-2' --config e.yaml --timeline 1 --at 7`";
         assert_eq!(changed.to_string(), expected);
         assert_eq!(typed.other("list", &[]).to_string(), "`eyrie backup list --config e.yaml`");
     }

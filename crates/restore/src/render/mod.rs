@@ -29,10 +29,10 @@ pub(crate) const KEEP_QUEUE_CONDITION: &str = "the queue is intact and the backu
 /// The command that has asked for a restore. Each has other flags.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Operation {
-    /// `eyrie backup restore`
+    /// `eyrie restore`
     #[default]
     Restore,
-    /// `eyrie backup recover`
+    /// `eyrie recover`
     Recover,
     /// `eyrie backup drill`
     Drill,
@@ -40,7 +40,7 @@ pub enum Operation {
     Open,
     /// `eyrie backup export`
     Export,
-    /// `eyrie backup undo`
+    /// `eyrie undo`
     Undo,
 }
 

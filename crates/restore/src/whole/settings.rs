@@ -68,6 +68,9 @@ pub struct RestoredSettings {
     pub version: String,
     /// Milvus's essential settings, by their names.
     pub essential: Vec<(String, String)>,
+    /// The names of the essential settings that the archived Milvus did not have with this value.
+    #[serde(skip)]
+    pub(super) changed: Vec<String>,
     /// The settings whose secret values must be filled in.
     pub secrets: Vec<String>,
     /// Whether the archive has Milvus's own settings. Otherwise these are only what the keys show.
@@ -155,8 +158,11 @@ impl RestoredSettings {
             essential.insert(0, (EMBED.to_owned(), (store != RestoredStore::Separate).to_string()));
         }
 
+        let changed = essential.iter().filter(|(name, value)| setup.milvus.get(name) != Some(value));
+
         Some(Self {
             version,
+            changed: changed.map(|(name, _)| name.clone()).collect(),
             essential,
             misplaced_queue: places.queue.and_then(|queue| describe_misplaced(queue, &settings)),
             secrets,

@@ -62,7 +62,7 @@ impl RestorePlan {
     }
 
     /// One line that says what is restored.
-    pub fn headline(&self) -> String {
+    fn headline(&self) -> String {
         format!("Restore of {}", self.describe_point())
     }
 
@@ -70,16 +70,20 @@ impl RestorePlan {
         let stated = self.settings.as_ref().map(|settings| settings.version.clone());
         let version = stated.or_else(|| Some(self.milvus.first()?.version()));
         let what = version.map_or_else(|| "etcd".to_owned(), |version| format!("Milvus {}", printable(version)));
-        let point = format!("revision {} of timeline {}", self.revision, self.timeline);
+        // users of etcd alone think in revisions
+        let point = match self.milvus[..] {
+            [] => format!(" (revision {} of timeline {})", self.revision, self.timeline),
+            _ => String::new(),
+        };
 
         let rows = self.rows.as_ref();
         let until_ms = rows.map_or(self.at_ms, |rows| rows.until_ms);
         let until = until_ms.to_readable() + rows.map_or("", |rows| rows.qualify_end());
         match rows.and_then(|rows| rows.keys_until_ms).filter(|keys_ms| keys_ms.seconds() < until_ms.seconds()) {
             Some(keys_ms) => {
-                format!("{what} as of {} ({point}), with its inserts and deletes up to {until}.", keys_ms.to_readable())
+                format!("{what} as of {}{point}, with its inserts and deletes up to {until}.", keys_ms.to_readable())
             }
-            None => format!("{what} as of {until} ({point})."),
+            None => format!("{what} as of {until}{point}."),
         }
     }
 

@@ -48,13 +48,14 @@ data:
     log:
       level: warn
     common:
-      storageType: remote
+      storageType: {{ .Values.storageType }}
       # Shorter than Milvus's own, so that a restart takes seconds.
       session: {ttl: 15}
       security:
         authorizationEnabled: {{ .Values.login }}
   user.yaml: |
     # Nothing is overridden.
+{{- if not .Values.statefulSet }}
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -66,6 +67,7 @@ spec:
   accessModes: [ReadWriteOnce]
   resources:
     requests: {storage: 50Gi}
+{{- end }}
 ---
 apiVersion: v1
 kind: Service
@@ -79,13 +81,20 @@ spec:
     - {name: metrics, port: 9091}
 ---
 apiVersion: apps/v1
-kind: Deployment
+kind: {{ if .Values.statefulSet }}StatefulSet{{ else }}Deployment{{ end }}
 metadata:
   name: {{ $name }}-standalone
   labels: &labels {app.kubernetes.io/name: {{ $application }}, app.kubernetes.io/instance: {{ $release }}, component: standalone}
 spec:
   replicas: 1
+  {{- if .Values.statefulSet }}
+  serviceName: {{ $name }}
+  volumeClaimTemplates:
+    - metadata: {name: milvus-data-disk}
+      spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 50Gi}}}
+  {{- else }}
   strategy: {type: Recreate}
+  {{- end }}
   selector:
     matchLabels: *labels
   template:
@@ -114,5 +123,7 @@ spec:
       volumes:
         - name: milvus-config
           configMap: {name: {{ $name }}}
+        {{- if not .Values.statefulSet }}
         - name: milvus-data-disk
           persistentVolumeClaim: {claimName: {{ $name }}}
+        {{- end }}

@@ -7,6 +7,8 @@ use eyrie_milvus::history::{Action, MilvusEvent, Subject};
 use eyrie_restore::history::HistoryEntry;
 use eyrie_text::{ArchiveFlags, command, shell_word};
 
+use crate::output::is_verbose;
+
 /// The newest drops whose commands follow a history.
 const DROPS_SHOWN_MAX: usize = 10;
 
@@ -61,6 +63,12 @@ impl Drops {
 
         let earlier: Vec<String> =
             self.newest.iter().skip(1).filter_map(|entry| self.write_exact_command(entry)).collect();
+        if !is_verbose() {
+            if !earlier.is_empty() {
+                eprintln!("For the commands that undo earlier drops, add -v.");
+            }
+            return;
+        }
         if !earlier.is_empty() {
             eprintln!("\nFor earlier drops and truncates, newest first:");
             earlier.iter().for_each(|command| eprintln!("  {command}"));

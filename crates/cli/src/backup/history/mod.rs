@@ -1,7 +1,7 @@
 //! `history`: what happened, and when.
 
 mod drops;
-mod highlights;
+mod summary;
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -22,10 +22,10 @@ use eyrie_text::{command, shell_word};
 use serde_json::json;
 
 use self::drops::Drops;
-use self::highlights::Highlights;
+use self::summary::Summary;
 use super::settings::Settings;
 use super::{DONE, Output, until_stopped};
-use crate::output::{stream, until_pipe_closes};
+use crate::output::{is_verbose, stream, until_pipe_closes};
 use crate::serve::flags::nearest_of;
 
 #[derive(clap::Args)]
@@ -37,6 +37,7 @@ Common tasks:
   Watch what happens:         eyrie history --since latest --follow
   Keys with their values:     eyrie history --prefix /registry/
 
+A long history is summed up; -v lists every event, with its revision.
 Each time is when the backup received the change. With milvus.queue, inserts and deletes show when they were written.")]
 pub(super) struct History {
     #[command(flatten)]
@@ -85,7 +86,7 @@ struct Printer {
     /// The IDs of collections, with the seconds in which an undo has written to them.
     undo_seconds: BTreeSet<(i64, i64)>,
     /// `None` if lines are printed at once.
-    highlights: Option<Highlights>,
+    summary: Option<Summary>,
 }
 
 impl History {
@@ -121,11 +122,11 @@ impl History {
             },
             undo_seconds: list_written_seconds(&config, &archive).await,
             runs: (!self.follow).then(WriteRuns::default),
-            highlights: (!self.follow && self.kind.is_empty() && query.keys.is_none()).then(Highlights::default),
+            summary: (!self.follow && !is_verbose() && query.keys.is_none()).then(Summary::default),
         };
         let mut history = history::History::new(archive.clone(), query.clone(), catalog)?;
         let read = history.advance(catalog, &mut |entry| printer.print(entry)).await;
-        printer.print_held();
+        printer.print_summary();
         read?;
         if query.keys.is_none() && !history.has_milvus() && !catalog.current().source.objects {
             if printer.count == 0 && self.collection.is_none() {
@@ -249,7 +250,7 @@ impl History {
             self.offer_undos(archive, reading, printer, runs).await;
         }
         if let Some(WriteRun { timeline, before_ms, collection, .. }) =
-            printer.runs.as_ref().and_then(WriteRuns::largest_delete)
+            printer.runs.as_ref().filter(|_| is_verbose()).and_then(WriteRuns::largest_delete)
         {
             eprintln!(
                 "\nTo inspect the data before the largest series of deletes in `{}`, in a second Milvus:\n  {} --at {} \
@@ -293,19 +294,19 @@ impl Printer {
         let root = root.map(|event| format!("{}: ", eyrie_text::printable(&event.root))).unwrap_or_default();
         let timeline =
             if at.timeline == self.drops.current { String::new() } else { format!(" of timeline {}", at.timeline) };
+        // the changes of keys are for users of etcd, who think in revisions
+        let has_revision = is_verbose() || matches!(entry.what, history::EntryContent::Key(_));
+        let revision = if has_revision { format!("  revision {}{timeline}", at.revision) } else { String::new() };
         let collection = entry.what.in_milvus().and_then(|event| event.collection_id);
         let is_of_undo = entry.before_ms.is_some()
             && collection.is_some_and(|id| self.undo_seconds.contains(&(id.0, at.at_ms.0 / 1000)));
         let mark = if is_of_undo { " (during an undo)" } else { "" };
         let is_own_text = matches!(entry.what, history::EntryContent::Interruption { .. });
         let text = if is_own_text { localize_times(&entry.text) } else { entry.text.clone() };
-        let line = format!("{}  {root}{text}{mark}  revision {}{timeline}\n", local_time(at.at_ms), at.revision);
-        match &mut self.highlights {
-            Some(highlights) => highlights.add(&entry, line),
+        let line = format!("{}  {root}{text}{mark}{revision}\n", local_time(at.at_ms));
+        match &mut self.summary {
+            Some(summary) => summary.add(&entry, &line),
             None => stream(&line),
-        }
-        if let Some(highlights) = self.highlights.take_if(|highlights| highlights.is_full()) {
-            stream(&highlights.into_lines());
         }
 
         if !is_of_undo && let Some(runs) = &mut self.runs {
@@ -314,9 +315,9 @@ impl Printer {
         self.drops.add(entry);
     }
 
-    fn print_held(&mut self) {
-        if let Some(highlights) = self.highlights.take() {
-            stream(&highlights.into_page(self.runs.as_ref().and_then(WriteRuns::largest_delete)));
+    fn print_summary(&mut self) {
+        if let Some(summary) = self.summary.take() {
+            stream(&summary.write(self.runs.as_ref().and_then(WriteRuns::largest_delete).as_ref()));
         }
     }
 }

@@ -36,6 +36,14 @@ pub(super) async fn run_checks(config: &Config, checks: Checks) -> Result<Findin
     let mut findings = Findings { archive: name(&archive), locations: locate(config), ..Findings::default() };
     let is_missing = read_archive(&archive, &mut findings).await?;
 
+    findings.running = RunningMilvus(milvus).read_running_settings().await;
+    if let Some(running) = findings.running.as_ref().filter(|_| checks.stops_at_other_names) {
+        findings.other_names = running.list_other_names(&findings.locations);
+        if !findings.other_names.is_empty() {
+            return Ok(findings);
+        }
+    }
+
     let root = milvus.root.as_deref().unwrap_or("by-dev").trim_end_matches('/');
     let settings = RunningMilvus(milvus).read_file();
     let is_embedded = settings.as_ref().is_some_and(|settings| settings.etcd.embedded_dir.is_some());
@@ -77,7 +85,10 @@ pub(super) async fn run_checks(config: &Config, checks: Checks) -> Result<Findin
     findings.warnings.extend(compare_places(config, milvus, &archive, &objects)?);
     findings.warnings.extend(warn_of_parts(config, &roots).await?);
     findings.api = Some(check_api(milvus).await);
-    findings.running = RunningMilvus(milvus).read_running_settings().await;
+    if findings.running.is_none() {
+        // Milvus may have been starting
+        findings.running = RunningMilvus(milvus).read_running_settings().await;
+    }
     if checks.tests_notices {
         check_notices(config).await?;
     }

@@ -51,6 +51,9 @@ pub(super) struct Checks {
     /// They end early if Milvus's store names another kind of queue than the configuration.
     #[serde(default)]
     pub(super) stops_at_other_queue: bool,
+    /// They end early if the running Milvus reports another bucket or root path than the configuration.
+    #[serde(default)]
+    pub(super) stops_at_other_names: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -92,6 +95,9 @@ pub(super) struct Findings {
     /// Whether the checks have ended early, because the configuration has another one.
     #[serde(default)]
     pub(super) has_other_queue: bool,
+    /// The settings, as `NAME=VALUE`, because of which the checks have ended early.
+    #[serde(default)]
+    pub(super) other_names: Vec<String>,
     /// Why Pulsar cannot be read. A new agent then goes without it.
     #[serde(default)]
     pub(super) unreadable_queue: Option<String>,

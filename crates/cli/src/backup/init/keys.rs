@@ -80,11 +80,13 @@ impl KeyFlags {
 
     fn advise(&self, keys: &Keys, has_file: bool) -> String {
         let file = std::path::absolute(self.file()).unwrap_or_else(|_| self.file().to_owned());
-        let keep = "Keep a copy in a password manager, or in another place away from Milvus and the archive.\n\
-                    Also keep the archive's address and credentials, and those of Milvus's bucket, etcd and queue.";
+        let keep = "Keep a copy away from Milvus and the archive, with the archive's address and all credentials.";
         match (has_file, keys.identity.is_some()) {
             (true, _) => {
-                format!("KEEP THE PRIVATE KEY, {}. Without it, no backup can be read.\n{keep}", file.display())
+                let file = file.display();
+                format!(
+                    "KEEP THE PRIVATE KEY, {file}. Without it, no backup can be read. The agent has a copy.\n{keep}"
+                )
             }
             (false, true) => format!(
                 "KEEP THE PRIVATE KEY. The key is not in {}. The agent stores the key as its secret \

@@ -5,6 +5,7 @@
 mod access;
 mod archive;
 mod checks;
+mod facts;
 mod inside;
 mod keys;
 mod plan;
@@ -15,13 +16,13 @@ mod untested;
 mod verify;
 mod workers;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl};
 use eyrie_platform::compose::Compose;
 use eyrie_platform::init::config::Archive;
 use eyrie_platform::init::{Choices, ComposeSite, HostSite, KubernetesSite, Record, Site};
-use eyrie_platform::kubernetes::ReleaseName;
+use eyrie_platform::kubernetes::{Installation, ReleaseName};
 use eyrie_platform::limits::WORKERS_MAX;
 use eyrie_platform::settings::Overrides;
 use eyrie_platform::{Error, ErrorKind, Result};
@@ -129,8 +130,11 @@ impl Init {
             return self.print_files().map(|()| DONE).map_err(|error| refused(&error));
         }
 
-        let prepared = self.prepare(&self.set).map_err(|error| refused(&error.safe(NOT_INSTALLED)))?;
+        // an error may refer to what was found
+        let prepared = self.prepare(&self.set).inspect_err(|_| facts::print(true));
+        let prepared = prepared.map_err(|error| refused(&error.safe(NOT_INSTALLED)))?;
         let outcome = self.apply(&prepared);
+        facts::print(true);
         // also after a failure, since the agent may already encrypt to this key
         line(&format!("\n{}", prepared.key_advice));
         outcome.map_err(|error| failed(&error))
@@ -165,10 +169,11 @@ impl Init {
                 installed => installed.map_err(|error| error.safe(INCOMPLETE))?,
             }
         }
+        self.remember_installation();
         let store_record = || if *record == Record::of(&files.secrets) { Ok(()) } else { site.write_record(record) };
         if plan.awaits_recovery {
             store_record()?;
-            line(&format!("\n{}", report::describe_awaited_recovery(prepared, self.from.is_some())));
+            line(&format!("{}\n", report::describe_awaited_recovery(prepared, self.kubernetes.is_some())));
             return Ok(FAILED);
         }
         self.copy_with_workers(site.as_ref()).map_err(|error| error.safe(INCOMPLETE))?;
@@ -183,6 +188,16 @@ impl Init {
         let is_protected = report::conclude(prepared, &outcome, &self.rehearse(prepared));
         report::describe_agent(prepared);
         Ok(if is_protected { DONE } else { FAILED })
+    }
+
+    /// Lets the other commands find a Milvus in Kubernetes without flags. The backup does not depend on this.
+    fn remember_installation(&self) {
+        let Some(release) = self.kubernetes.clone() else { return };
+        let installation = Installation { release, context: self.context.clone() };
+        let flags = installation.format_flags();
+        if let Err(error) = installation.remember(Path::new(".")) {
+            facts::note(format!("Warning: other commands will need {flags}: {}.", error.cause()));
+        }
     }
 
     fn find(&self, overrides: &Overrides) -> Result<(Box<dyn Site>, Archive)> {

@@ -3,15 +3,14 @@
 use eyrie_platform::Result;
 use eyrie_platform::init::config::{Access, Archive, Keys, agent_files};
 use eyrie_platform::init::{AgentFiles, AgentState, Edits, Locations, Milvus, Record, Site, carry_over, parse_config};
-use eyrie_platform::settings::Overrides;
+use eyrie_platform::settings::{Overrides, RunningSettings};
 use eyrie_restore::live::ApiState;
 use eyrie_text::printable;
 
 use super::access::{LOGIN_ADVICE, ask_login, first_login};
 use super::inside::{self, Checks, Findings};
 use super::plan::{self, Plan, Situation};
-use super::{Init, archive, invalid, keys, report};
-use crate::output::line;
+use super::{Init, archive, facts, invalid, keys, report};
 
 /// What is known before anything is installed.
 pub(super) struct Prepared {
@@ -42,6 +41,8 @@ struct Draft<'a> {
     has_backups: bool,
     /// Whether the queue that Milvus's store names takes precedence over that of `milvus`.
     follows_stored_queue: bool,
+    /// Whether the bucket and the root paths that the running Milvus reports take precedence too.
+    follows_running_names: bool,
 }
 
 impl<'a> Draft<'a> {
@@ -57,6 +58,7 @@ impl<'a> Draft<'a> {
             keeps_files: false,
             has_backups: false,
             follows_stored_queue: false,
+            follows_running_names: false,
         }
     }
 
@@ -89,11 +91,13 @@ impl<'a> Draft<'a> {
     fn check(&self, state: &AgentState, tests_notices: bool) -> Result<Findings> {
         let files = if self.keeps_files { self.installed.clone() } else { self.write(&Keys::default()).0 };
         let in_agent = self.keeps_files && *state == AgentState::Running;
-        inside::check(
-            self.site,
-            &files,
-            Checks { in_agent, tests_notices, stops_at_other_queue: self.follows_stored_queue },
-        )
+        let checks = Checks {
+            in_agent,
+            tests_notices,
+            stops_at_other_queue: self.follows_stored_queue,
+            stops_at_other_names: self.follows_running_names && !self.keeps_files,
+        };
+        inside::check(self.site, &files, checks)
     }
 
     /// Tries Milvus's first password, unless there is another.
@@ -122,23 +126,30 @@ impl Init {
         let overrides = &Overrides::parse(assignments)?;
         let (site, archive) = self.find(overrides)?;
         let given = self.keys.read()?;
-        line(&report::describe(site.milvus()));
+        let described = report::describe(site.milvus());
 
         let (installed, state) = (site.read_files()?, site.state()?);
         let is_same_archive = archive::is_in(&archive, &installed.config);
         let mut draft = Draft::new(site.as_ref(), &archive, &installed);
-        let mut warnings = self.compare_installed(&draft, is_same_archive)?;
-        let findings = self.complete_and_check(&mut draft, &state, overrides)?;
+        let mut warnings = self.compare_installed(&draft, is_same_archive).inspect_err(|_| facts::note(&described))?;
+        let findings =
+            self.complete_and_check(&mut draft, &state, overrides).inspect_err(|_| facts::note(&described))?;
         if findings.has_other_queue
             && let Some(kind) = &findings.stored_queue
         {
-            line(&format!(
-                "\nMilvus's etcd sets mq.type to {}, which overrides the queue above. Continuing with that value:\n",
+            facts::note(format!(
+                "Note      Milvus's etcd sets mq.type to {}, which overrides Milvus's files",
                 printable(kind)
             ));
-            return self.prepare(&[self.set.clone(), vec![format!("mq.type={kind}")]].concat());
+            return self.prepare(&[assignments, &[format!("mq.type={kind}")]].concat());
         }
-        line(&report::describe_findings(&findings));
+        if !findings.other_names.is_empty() {
+            let names = printable(findings.other_names.join(", "));
+            facts::note(format!("Note      the running Milvus reports {names}, which overrides Milvus's files"));
+            return self.prepare(&[assignments, &findings.other_names].concat());
+        }
+        facts::note(described);
+        facts::note(report::describe_findings(&findings));
 
         let keeps_files = draft.keeps_files;
         let situation = Situation { state, keeps_files, is_same_archive, is_confirmed: self.continue_archive };
@@ -156,16 +167,16 @@ impl Init {
         let (fresh, edits) = draft.write(&keys);
         let (files, record) = if keeps_files {
             if !has_same_content(&fresh, &installed) || self.image.is_some() {
-                line("Kept      the installed configuration and image. To rewrite them, add --replace");
+                facts::note("Kept      the installed configuration and image. To rewrite them, add --replace");
             }
             let Record { written, written_service, skips_queue, .. } = std::mem::take(&mut draft.recorded);
             (installed.clone(), Record { written_service, skips_queue, ..draft.record(written, &installed.config) })
         } else {
             if !edits.added.is_empty() {
-                line(&format!("Added     {}", printable(edits.added.join(", "))));
+                facts::note(format!("Added     {}", printable(edits.added.join(", "))));
             }
             if !edits.kept.is_empty() {
-                line(&format!("Kept      your changes to {}", printable(edits.kept.join(", "))));
+                facts::note(format!("Kept      your changes to {}", printable(edits.kept.join(", "))));
             }
             warnings.extend(
                 edits.dropped.iter().map(|key| format!("the previous value of `{}` was replaced", printable(key))),
@@ -211,6 +222,7 @@ impl Init {
         draft.access = access;
         draft.keeps_files = !draft.installed.config.is_empty() && !self.replace && is_unchanged;
         draft.follows_stored_queue = !states_queue(overrides);
+        draft.follows_running_names = !overrides.iter().any(|(name, _)| RunningSettings::is_name(name));
 
         let is_guessed = draft.guess_login();
         let mut findings = draft.check(state, self.access.has_receivers())?;
@@ -228,7 +240,9 @@ impl Init {
             return Err(invalid(format!("Milvus rejects these credentials: {why}"), LOGIN_ADVICE));
         }
 
-        compare_running(&draft.milvus, &findings)?;
+        if findings.other_names.is_empty() && !findings.has_other_queue {
+            compare_running(&draft.milvus, &findings)?;
+        }
         Ok(findings)
     }
 }

@@ -12,8 +12,7 @@ use eyrie_platform::{Error, ErrorKind, Result};
 use eyrie_text::command_name;
 
 use super::prepare::Prepared;
-use super::{Init, find_project, inside};
-use crate::output::line;
+use super::{Init, facts, find_project, inside};
 
 /// The limit of each wait of the worker.
 pub(super) const WAIT_LIMIT: Duration = Duration::from_secs(60);
@@ -33,7 +32,7 @@ impl Init {
         let planned = match self.open_site(&mut rehearsal.warnings) {
             Err(error) => Err(error),
             Ok(_) if !has_key => {
-                line("Recovery  not checked, because the agent has no private key");
+                facts::note("Recovery  not checked, because the agent has no private key");
                 return rehearsal;
             }
             Ok(Some(mut site)) => Recovery { site: site.as_mut(), options: &latest(), progress: &|_| {} }.rehearse(),
@@ -41,7 +40,7 @@ impl Init {
         };
         match planned {
             Ok(found) => {
-                line(concat!("Recovery  checked with a dry run of `", command_name!("recover"), "`"));
+                facts::note(concat!("Recovery  checked with a dry run of `", command_name!("recover"), "`"));
                 Rehearsal { found, ..rehearsal }
             }
             Err(error) => Rehearsal { failure: Some(error), ..rehearsal },

@@ -4,9 +4,10 @@ use eyrie_platform::init::config::{IDENTITY, first_policy};
 use eyrie_platform::init::{Milvus, parse_config};
 use eyrie_platform::settings::{Queue, Storage};
 use eyrie_restore::live::ApiState;
-use eyrie_text::{command_name, plural, printable};
+use eyrie_text::{command, command_name, plural, printable};
 
 use super::access::LOGIN_ADVICE;
+use super::facts;
 use super::inside::Findings;
 use super::prepare::Prepared;
 use super::rehearsal::Rehearsal;
@@ -56,14 +57,10 @@ pub(super) fn describe_findings(findings: &Findings) -> String {
 }
 
 /// For an agent that stays stopped.
-pub(super) fn describe_awaited_recovery(prepared: &Prepared, is_on_host: bool) -> String {
-    let config = eyrie_text::shell_word(prepared.site.layout().config.as_os_str().as_encoded_bytes());
-    let restore = match is_on_host {
-        true => format!("run `{recover} --config {config}`", recover = command_name!("recover")),
-        false => {
-            concat!("run `", command_name!("recover"), "`. Add --beside if the original Milvus still exists").to_owned()
-        }
-    };
+pub(super) fn describe_awaited_recovery(prepared: &Prepared, is_in_kubernetes: bool) -> String {
+    let beside =
+        if is_in_kubernetes { ". If the original Milvus still exists, add --kubernetes and --beside" } else { "" };
+    let restore = format!("run `{}` in this folder{beside}", command_name!("recover"));
     let (state, otherwise) = match prepared.findings.is_etcd_down {
         true => {
             ("Milvus's etcd does not respond", "If etcd still has its data, start etcd and run the same command again")
@@ -82,14 +79,15 @@ pub(super) fn describe_awaited_recovery(prepared: &Prepared, is_on_host: bool) -
 /// Prints the verdict, and returns whether Milvus is protected.
 pub(super) fn conclude(prepared: &Prepared, outcome: &Outcome, rehearsal: &Rehearsal) -> bool {
     let (bound, queue_warning) = describe_bound(prepared, outcome.archives_queue);
-    line(&format!("Loss      {bound}"));
+    facts::note(format!("Loss      {bound}"));
     match &parse_config(&prepared.files.config)["retention"] {
         policy if policy.is_null() => {
-            line("Retention follows the policy stored in the archive; without a policy, nothing is deleted")
+            facts::note("Retention follows the policy stored in the archive; without a policy, nothing is deleted");
         }
         policy if *policy == first_policy() => {
-            line("Retention keeps every point in time for 7 days, and full snapshots for up to 90 days");
-            line("          To change this, edit `retention` in eyrie.yaml.");
+            facts::note(
+                "Retention every point in time for 7 days, snapshots for up to 90 days (`retention` in eyrie.yaml)",
+            );
         }
         _ => {}
     }
@@ -97,9 +95,9 @@ pub(super) fn conclude(prepared: &Prepared, outcome: &Outcome, rehearsal: &Rehea
     let obstacle = find_obstacle(&prepared.findings, rehearsal).filter(|_| outcome.is_healthy);
     match &obstacle {
         Some((cause, next)) => {
-            line(&format!("\nNOT PROTECTED YET: the backup is running, but {cause}.\n  Next: {next}."))
+            line(&format!("NOT PROTECTED YET: the backup is running, but {cause}.\n  Next: {next}."))
         }
-        None => line(&format!("\n{}", outcome.headline)),
+        None => line(outcome.headline),
     }
 
     let unchecked = match (&prepared.findings.api, &rehearsal.found.unchecked_rows) {
@@ -114,29 +112,32 @@ pub(super) fn conclude(prepared: &Prepared, outcome: &Outcome, rehearsal: &Rehea
     for warning in of_steps.into_iter().flatten().chain(&queue_warning).chain(&unchecked) {
         line(&format!("Warning: {warning}."));
     }
-    outcome.is_healthy && obstacle.is_none()
+
+    let is_protected = outcome.is_healthy && obstacle.is_none();
+    line("");
+    facts::print(!is_protected);
+    is_protected
 }
 
 /// Prints where the agent is, and what can be done with it.
 pub(super) fn describe_agent(prepared: &Prepared) {
     let Prepared { site, files, .. } = prepared;
-    let config = site.layout().config.to_string_lossy();
     line(&format!("\n{}", site.describe().join("\n")));
-    line(&format!("To check the backup: {}", site.eyrie().command_line(&["backup", "check", "--config", &config])));
-    if files.secrets.contains_key(IDENTITY) {
-        let (key, token) = (site.layout().secrets.join(IDENTITY), site.layout().state.join(eyrie_console::TOKEN_FILE));
-        line(&format!("The agent has its own copy of the private key, in {}.", key.display()));
-        line("The web console's default address is http://127.0.0.1:9280 (docs/console.md).");
-        line(&format!("To sign in, use the token in the agent's file {}.", token.display()));
-    }
     let agent = &parse_config(&files.config)["agent"];
     if let Some(address) = agent["listen"].as_str().filter(|address| !address.ends_with(":9180")) {
         line(&format!("The agent serves /metrics and /healthz at {address}, not at the default port 9180."));
     }
+    if files.secrets.contains_key(IDENTITY) {
+        let token = site.layout().state.join(eyrie_console::TOKEN_FILE);
+        let token = token.display();
+        line(&format!(
+            "The web console is at the agent's http://127.0.0.1:9280 by default, with the token in {token}."
+        ));
+    }
     if agent["notify"].is_null() {
         line("To get notifications of alarms, run the same command with --notify URL.");
-        line("To use Prometheus, scrape the agent's /metrics (docs/agent.md).");
     }
+    line(&format!("To check the backup at any time, run `{}` in this folder.", command!("status")));
 }
 
 /// Why `recover` would fail, and what to do.

@@ -9,9 +9,9 @@ use eyrie_repository::wording::duration;
 use eyrie_text::{command, command_name};
 use serde_json::Value;
 
-use super::{FOR_INIT, inside};
+use super::{FOR_INIT, facts, inside};
 use crate::backup::drill::PROGRESS_LABEL;
-use crate::output::{is_verbose, line};
+use crate::output::is_verbose;
 
 /// Time without progress after which the wait ends. It covers the pull of an image, and the minute for which a new
 /// agent waits for its predecessor.
@@ -73,12 +73,12 @@ impl Copying {
 pub(super) fn verify(site: &dyn Site, files: &AgentFiles, start: Start) -> Result<Outcome> {
     let process = site.find_process();
     let (status, verdict) = wait_for_point(site, files, start.is_new)?;
-    line(&indent("Backup", &verdict));
+    facts::note_detail(indent("Backup", &verdict));
 
     let has_key = files.secrets.contains_key(IDENTITY);
     let was_tested = !start.needs_drill && status["last_drill"]["ok"] == true;
     let status = if was_tested {
-        line("Drill     the last test restore succeeded");
+        facts::note("Drill     the last test restore succeeded");
         status
     } else if has_key {
         drill(site, status["has_for_init"] == true && !is_verbose())?;
@@ -180,7 +180,7 @@ fn wait_for_point(site: &dyn Site, files: &AgentFiles, is_new: bool) -> Result<(
         if pending != shown && shown_at.is_none_or(|at| at.elapsed() > PROGRESS_INTERVAL) {
             shown_at = Some(Instant::now());
             // the agent's advice is for its own flags
-            line(&format!("Waiting   {}", pending.lines().next().unwrap_or_default()));
+            eprintln!("Waiting   {}", pending.lines().next().unwrap_or_default());
             shown = pending;
         }
         std::thread::sleep(POLL);
@@ -259,11 +259,11 @@ fn drill(site: &dyn Site, is_brief: bool) -> Result<()> {
     // its progress also keeps the connection of `exec` from being closed as idle
     let show = |text: &str| {
         if let Some((PROGRESS_LABEL, progress)) = text.split_once(": ") {
-            line(&format!("Waiting   test restore: {progress}"));
+            eprintln!("Waiting   test restore: {progress}");
         }
     };
     let drilled = site.eyrie().stream(&args, b"", show)?;
-    line(&indent("Drill", &drilled.stdout));
+    facts::note(indent("Drill", &drilled.stdout));
     if drilled.code == Some(0) {
         return Ok(());
     }
@@ -300,7 +300,7 @@ fn alarms(status: &Value) -> Vec<String> {
 }
 
 fn unprotected(site: &dyn Site, cause: &str) -> Error {
-    line(&indent("Log", &site.log()));
+    facts::note(indent("Log", &site.log()));
     Error::new(ErrorKind::Failed, cause).safe(NOT_PROTECTED).advise(
         "fix the cause shown in the agent's log above, then run the same command again. Add --replace if a setting has \
          changed",

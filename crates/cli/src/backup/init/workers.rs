@@ -6,9 +6,8 @@ use eyrie_platform::kubernetes::{Kubectl, KubernetesSite};
 use eyrie_platform::recover::Recovery;
 use eyrie_text::{byte_size, plural};
 
-use super::Init;
 use super::rehearsal::{WAIT_LIMIT, latest};
-use crate::output::line;
+use super::{Init, facts};
 use crate::progress::Output;
 use crate::progress::workers::WorkerOutput;
 
@@ -22,10 +21,10 @@ impl Init {
     pub(super) fn copy_with_workers(&self, agent: &dyn Site) -> Result<()> {
         let (Some(count), Some(release)) = (self.count_workers(), &self.kubernetes) else { return Ok(()) };
         if agent.state()? != AgentState::Stopped {
-            line("Workers   not started: the agent is already running, and copies the objects itself");
+            facts::note("Workers   not started: the agent is already running, and copies the objects itself");
             return Ok(());
         }
-        line(&format!("Workers   {count} pods copy the objects. If interrupted, run the same command to continue"));
+        eprintln!("Workers   {count} pods copy the objects. If interrupted, run the same command to continue");
 
         let kubectl = Kubectl::new(&release.namespace, self.context.as_deref());
         let mut site = KubernetesSite::open(kubectl, &release.name, WAIT_LIMIT)?;
@@ -36,7 +35,7 @@ impl Init {
 
         let taken = taken.map_err(|error| error.or_advise("run the same command again"))?;
         let copied = format!("{} ({})", plural(taken.objects, "object"), byte_size(taken.bytes));
-        line(&match (taken.skipped_because, taken.copied_before) {
+        facts::note(match (taken.skipped_because, taken.copied_before) {
             (Some(why), _) => format!("Workers   not used, so the agent copies the missing objects: {why}"),
             (None, 0) => format!("Copied    {copied}; the agent adds them to the backup"),
             (None, before) => {

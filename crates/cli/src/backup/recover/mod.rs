@@ -12,7 +12,7 @@ use eyrie_archive::{Period, PointInTime};
 use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::SecretSource;
 use eyrie_platform::compose::{Compose, ComposeSite};
-use eyrie_platform::kubernetes::{Kubectl, KubernetesSite, ReleaseName};
+use eyrie_platform::kubernetes::{Installation, KubernetesSite, ReleaseName};
 use eyrie_platform::limits::WORKERS_MAX;
 use eyrie_platform::recover::task::StoreFormat;
 use eyrie_platform::recover::{Choice, Journal, Options, Prepared, Recovery, Site};
@@ -24,6 +24,8 @@ use serde_json::json;
 use super::init::{KEY_FILE, find_project};
 use super::settings::{Settings, identities};
 use super::{DONE, Exit, FAILED, OrExit, Output};
+use crate::config::HOST_CONFIG;
+use crate::output::is_verbose;
 use crate::progress::workers::WorkerOutput;
 
 #[derive(clap::Args)]
@@ -115,10 +117,10 @@ type OpenedSite = (Box<dyn Site>, Option<String>);
 
 impl Recover {
     pub(super) async fn run(&self) -> Exit {
-        if let Some(release) = &self.kubernetes {
+        if let Some(installation) = self.find_installation().or_refuse(self.output)? {
             let open = |options: &Options| {
-                let kubectl = Kubectl::new(&release.namespace, self.context.as_deref());
-                Ok((Box::new(KubernetesSite::open(kubectl, &release.name, options.timeout)?) as Box<dyn Site>, None))
+                let site = KubernetesSite::open(installation.kubectl(), &installation.release.name, options.timeout)?;
+                Ok((Box::new(site) as Box<dyn Site>, None))
             };
             return self.recover(open).or_refuse(self.output);
         }
@@ -128,12 +130,28 @@ impl Recover {
         }
     }
 
+    /// The Milvus in Kubernetes that the flags name, or the one of this folder if they name no other.
+    fn find_installation(&self) -> Result<Option<Installation>> {
+        if let Some(release) = &self.kubernetes {
+            return Ok(Some(Installation { release: release.clone(), context: self.context.clone() }));
+        }
+        let names_project = !self.compose.is_empty() || self.container.is_some();
+        let names_archive = self.settings.archive_flags().next().is_some() || self.settings.has_more_than_config();
+        if names_project || names_archive || self.data_dir.is_some() {
+            return Ok(None);
+        }
+        let found = super::relay::find_installation()?;
+        Ok(found.map(|found| Installation { context: self.context.clone().or(found.context), ..found }))
+    }
+
     /// The project that the flags name, or the one whose agent has the configuration.
     fn find_compose(&self) -> Result<Option<Compose>> {
         if !self.compose.is_empty() || self.container.is_some() {
             return find_project(&self.compose, self.container.as_deref()).map(Some);
         }
-        let folder = self.settings.config_file().and_then(|config| config.parent()?.parent());
+        // any other file in that folder describes another Milvus
+        let of_init = self.settings.config_file().filter(|config| config.ends_with(HOST_CONFIG) && config.is_file());
+        let folder = of_init.and_then(|config| config.parent()?.parent());
         let found = folder.map_or(Ok(None), |folder| Compose::of_folder(&Path::new(".").join(folder)))?;
         if found.is_some() && (self.data_dir.is_some() || self.settings.has_more_than_config()) {
             let cause =
@@ -177,7 +195,15 @@ impl Recover {
         if !self.dry_run {
             recovery.hold_point(&journal)?;
         }
-        self.output.print(&json!({"event": "plan", "plan": journal}), &format!("{journal}\n"));
+        let plan = if is_verbose() {
+            journal.to_string()
+        } else if self.yes && journal.runs == 0 {
+            // nothing is left to decide, and the report has the warnings and the losses
+            journal.headline().to_owned()
+        } else {
+            journal.summary().to_string()
+        };
+        self.output.print(&json!({"event": "plan", "plan": journal}), &format!("{plan}\n"));
         if self.dry_run {
             self.output.print_text("Nothing was changed.\n");
             return Ok(DONE);
@@ -197,8 +223,8 @@ impl Recover {
         let collections = eyrie_text::plural(count as u64, "collection");
         let text = format!(
             "Nothing is lost: Milvus serves {collections}, and its bucket has their files.\n\
-             This check does not cover data that a client dropped or deleted. To restore such data, see \
-             docs/restore-collection.md, or pass --at to roll back all of Milvus.\n"
+             This check does not cover data that a client dropped or deleted. To find and restore such data, run `{}`.\n",
+            eyrie_text::command!("history")
         );
         self.output.print(&json!({"event": "intact", "collections": count}), &text);
         DONE
@@ -212,7 +238,8 @@ impl Recover {
         let report = executed.map_err(|error| error.safe(safe).or_advise(again)).or_fail(self.output)?;
 
         recovery.release_point(&journal);
-        self.output.print(&json!({"event": "done", "done": report}), &format!("\n{report}"));
+        let text = if is_verbose() { report.to_string() } else { report.summary().to_string() };
+        self.output.print(&json!({"event": "done", "done": report}), &format!("\n{text}"));
         recovery.site.delete_journal().map_err(|error| error.or_advise(again)).or_fail(self.output)?;
         Ok(if report.ok { DONE } else { FAILED })
     }

@@ -8,12 +8,16 @@ use eyrie_repository::config::Config;
 use eyrie_repository::queue::apply_queue_switch;
 use eyrie_repository::{Archive, Result};
 use eyrie_restore::whole::RestorePlan;
+use eyrie_text::command;
 use serde_json::json;
 
 use super::Recover;
 use crate::backup::settings::{identities, open_archive, or_found};
-use crate::backup::{DONE, FAILED, Output, whole};
+use crate::backup::{DONE, FAILED, Output, invalid, whole};
 use crate::progress::Progress;
+
+/// The files that Compose finds by itself.
+const COMPOSE_FILES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml"];
 
 impl Recover {
     /// An error means that this command has changed nothing.
@@ -27,6 +31,9 @@ impl Recover {
         let timeline = self.timeline.map(TimelineId);
         if self.dry_run && config.milvus.is_none() {
             self.print_needed_programs(&archive, timeline).await;
+        }
+        if config.milvus.is_none() && self.data_dir.is_none() {
+            self.refuse_beside_project()?;
         }
         let mut config = recovery::complete_config(config, &archive, timeline, &|title| self.ask_secret(title)).await?;
         apply_queue_switch(&mut config, &archive, timeline).await;
@@ -49,6 +56,23 @@ impl Recover {
             PlainRecovery::Heal(lines) => self.heal(&config, &archive, &lines).await,
             PlainRecovery::Restore(needed) => self.restore(&config, &archive, *needed).await,
         }
+    }
+
+    /// Containers mount none of the paths to which this recovery would write.
+    fn refuse_beside_project(&self) -> Result<()> {
+        let runs_milvus =
+            |file: &&str| std::fs::read_to_string(file).is_ok_and(|text| text.contains("milvusdb/milvus"));
+        let Some(file) = COMPOSE_FILES.into_iter().find(runs_milvus) else { return Ok(()) };
+        let archive = self.settings.archive_flags().find(|(flag, _)| *flag == "--archive");
+        let Some((_, archive)) = archive else { return Ok(()) };
+
+        let cause = format!("{file} runs Milvus in containers, and these have no backup agent yet");
+        Err(invalid(cause).advise(format!(
+            "install the agent with `{}`, and then run `{}`. To restore a Milvus without containers instead, add \
+             --data-dir DIR",
+            command!("init --compose {} --archive {}", file, archive),
+            command!("recover")
+        )))
     }
 
     /// It comes first, since the rest of a dry run needs these programs. That rest also reports an unreadable archive.

@@ -302,7 +302,7 @@ fn a_healthy_milvus_is_rolled_back_only_with_at() {
 
     let report = site.recover(&options(Some("7"))).unwrap().unwrap().to_string();
     assert_says!(report, "rows_go_back", "default.birds", 25, 10);
-    assert_says!(report, "how_to_undo", "eyrie backup recover --kubernetes ns/r --timeline 1 --at latest");
+    assert_says!(report, "how_to_undo", "eyrie recover --kubernetes ns/r --timeline 1 --at latest");
 }
 
 #[test]

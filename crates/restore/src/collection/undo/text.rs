@@ -80,7 +80,7 @@ pub(super) fn explain(plan: &mut UndoPlan, session: &Session) {
     }
     if ledger.histories.iter().any(|one| one.judge(&ledger.rules) == Some((Effect::Overwritten, Fate::WrittenLater))) {
         let text = "some overwritten rows were written again later. If that write was a partial upsert, their other \
-                    fields are still wrong; --dry-run lists the keys";
+                    fields are still wrong; --dry-run -v lists the keys";
         plan.notes.push(text.into());
     }
     let period = &ledger.rules.period;

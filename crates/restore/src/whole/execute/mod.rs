@@ -147,7 +147,7 @@ impl PreparedRestore {
         if !folders.is_empty() {
             let note = format!("the old message queue was moved to {}", folders.join(" and "));
             reporter.info(note.clone());
-            self.plan.notes.important.push(note);
+            self.plan.notes.routine.push(note);
         }
         Ok(())
     }

@@ -63,7 +63,7 @@ impl PreparedRestore {
                 step = NextStep::new("leave the backup running on this machine");
             }
             (Some(_), _) if is_running => {
-                let check = command!("check");
+                let check = command!("status");
                 step = NextStep::new(format!(
                     "leave the backup running on this machine. When all steps are done, run `{check}`"
                 ));
@@ -102,8 +102,8 @@ impl PreparedRestore {
         let may_skip_flush =
             self.plan.warnings.iter().any(|one| matches!(one, Warning::Rows(RowWarning::FlushMayBeSkipped)));
         let when = if may_skip_flush { "two minutes after Milvus is ready" } else { "when Milvus is ready" };
-        let text = format!("{when}, check the result. Let clients write only if the check passes");
-        let command = format!("{} --config {}", command_name!("check"), quote(&file));
+        let text = format!("{when}, check the result. Let clients write only if the answer is that Milvus is well");
+        let command = format!("{} --config {}", command_name!("status"), quote(&file));
         Some(NextStep { commands: vec![command], ..NextStep::new(text) })
     }
 }

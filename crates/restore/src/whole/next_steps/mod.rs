@@ -5,9 +5,10 @@ mod backup;
 use std::fmt;
 use std::path::Path;
 
-use eyrie_archive::WriterId;
+use eyrie_archive::{PointInTime, WriterId};
 use eyrie_disk::datadir::DataDirFormat;
 use eyrie_object_storage::owner::Owner;
+use eyrie_repository::When;
 use eyrie_repository::archive::installation::find_user_name;
 use eyrie_repository::findings::FollowUp;
 use eyrie_repository::wording::quoted;
@@ -21,6 +22,9 @@ use crate::render::{KEEP_QUEUE_CONDITION, Operation};
 /// The restored settings have the addresses of the original.
 const BESIDE_ORIGINAL: &str = "If the original Milvus is still running, FIRST give the restored Milvus its own \
     etcd.endpoints, ports and localStorage.path. On the same etcd, each Milvus deletes the other's data.";
+
+/// The setting without which a restored Milvus would serve everybody.
+const LOGIN: &str = "common.security.authorizationEnabled";
 
 /// What the planner knows for the next steps.
 #[derive(Debug, Default)]
@@ -203,7 +207,7 @@ impl PreparedRestore {
         let client_url = self.client_url().filter(|_| to.initial_members.len() == 1);
         let client_urls = client_url.map(|url| format!(" --listen-client-urls {url} --advertise-client-urls {url}"));
         let mut details = Vec::new();
-        if to.format == DataDirFormat::Etcd {
+        if to.format == DataDirFormat::Etcd && self.request.operation() == Operation::Restore {
             details.push("To run Eyrie instead, replace `etcd` with `eyrie serve --adopt-data`.".to_owned());
         }
         if client_urls.is_none() {
@@ -236,8 +240,7 @@ impl PreparedRestore {
         let (_, root) = essential.iter().find(|(name, _)| name == "etcd.rootPath")?;
         let endpoint = self.client_url().unwrap_or_else(|| "ADDRESS".to_owned());
         Some([
-            "Check that the store runs on that --data-dir. Count Milvus's keys (add credentials if needed). \
-             If there are 0, do not start Milvus:"
+            "Count Milvus's keys (add credentials if needed). If there are 0, check --data-dir, and do not start Milvus:"
                 .to_owned(),
             format!("  eyrie ctl --endpoints {endpoint} get {} --prefix --count-only -w fields", shell_word(root)),
         ])
@@ -307,6 +310,31 @@ impl PreparedRestore {
         if self.request.operation() == Operation::Restore {
             details.push(BESIDE_ORIGINAL.into());
         }
+        let user = describe_user(settings.milvus_owner());
+        let version = printable(&settings.version);
+        // The user's own files may differ from those of an earlier point in time, or of another place.
+        let is_as_before = self.request.operation() == Operation::Recover && self.is_newest_setup();
+        if let (Some(file), true) = (&settings.milvus_file, is_as_before && settings.is_complete) {
+            let [_, link] = advise_on_lost_settings(file, settings.milvus_owner());
+            let secrets = settings.list_used_secrets();
+            let secrets = if secrets.is_empty() {
+                String::new()
+            } else {
+                format!(", and add any {}", printable(secrets.join(", ")))
+            };
+            details.push(format!(
+                "If its configuration is lost, put the saved file beside the default milvus.yaml{secrets}. Keep that file:"
+            ));
+            details.push(link);
+
+            let is_notable =
+                |(name, value): &&(String, String)| settings.changed.contains(name) || name == LOGIN && value == "true";
+            let notable = format_settings(settings.list_used().filter(is_notable));
+            let title = |position| if position == 0 { "Milvus needs these settings:" } else { " " };
+            details.extend(notable.iter().enumerate().map(|(position, line)| format!("{} {line}", title(position))));
+            return NextStep { details, ..NextStep::new(format!("start Milvus {version}{user}")) };
+        }
+
         if let Some(file) = &settings.milvus_file {
             details.extend(advise_on_lost_settings(file, settings.milvus_owner()));
             let secrets = settings.list_used_secrets();
@@ -324,19 +352,26 @@ impl PreparedRestore {
                     .into(),
             );
         }
-        let user = describe_user(settings.milvus_owner());
-        let version = printable(&settings.version);
         let source = if settings.milvus_file.is_some() { ", which that user.yaml already has" } else { "" };
         details.push(format!("Start Milvus {version}{user}{rebuilt}, with these settings{source}:"));
-        let pairs: Vec<String> =
-            settings.list_used().map(|(name, value)| printable(format!("{name}: {value}"))).collect();
-        details.extend(pairs.chunks(4).map(|line| format!("  {}", line.join("    "))));
+        details.extend(format_settings(settings.list_used()).into_iter().map(|line| format!("  {line}")));
         NextStep { details, ..NextStep::new("prepare the settings, and only then start Milvus") }
+    }
+
+    /// Whether the point in time is the last one of its timeline, so that Milvus had the user's latest settings.
+    fn is_newest_setup(&self) -> bool {
+        matches!(self.request.point.when, When::Default | When::Named(PointInTime::Latest))
     }
 
     fn propose(&self, text: impl Into<String>, command: FollowUp) -> NextStep {
         NextStep { commands: vec![self.request.invocation.renderer.write_command(command)], ..NextStep::new(text) }
     }
+}
+
+/// Several settings on each line.
+fn format_settings<'a>(settings: impl Iterator<Item = &'a (String, String)>) -> Vec<String> {
+    let pairs: Vec<String> = settings.map(|(name, value)| printable(format!("{name}: {value}"))).collect();
+    pairs.chunks(4).map(|line| line.join("    ")).collect()
 }
 
 /// The backup archives later changes of this file, so Milvus should read it and not a copy. An existing file is kept.

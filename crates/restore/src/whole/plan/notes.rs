@@ -24,9 +24,11 @@ pub struct Notes {
 
 impl Notes {
     pub(super) fn new(of_point: &[PointNote], important: Vec<String>, routine: Vec<String>) -> Self {
-        // a restore verifies what it uses
-        let (usual, unusual): (Vec<PointNote>, _) =
-            of_point.iter().copied().partition(|note| *note == PointNote::Unverified);
+        // A restore verifies what it uses, and the list of losses has the end of a timeline.
+        let (usual, unusual): (Vec<PointNote>, _) = of_point
+            .iter()
+            .copied()
+            .partition(|note| matches!(note, PointNote::Unverified | PointNote::TimelineEnded(_)));
         let join = |first: Vec<PointNote>, others: Vec<String>| -> Vec<String> {
             first.iter().map(ToString::to_string).chain(others).collect()
         };
