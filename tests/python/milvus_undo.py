@@ -145,7 +145,7 @@ def run(folder, seed, clock):
 
 def await_archived(folder, name):
     def check():
-        assert "rows inserted" in eyrie(folder, ["history", "--collection", name, "--kind", "rows"])
+        assert "rows inserted" in eyrie(folder, ["history", "--collection", name, "--kind", "rows", "-v"])
 
     retry(check)
 

@@ -161,7 +161,7 @@ impl Machine {
         let page = Runbook::read("objects-lost.md")?;
         self.run_expecting(&page.block("Check what is missing")?, ") to copy to ")?;
         self.run_expecting(&page.block("Into Milvus's bucket")?, "Start Milvus again")?;
-        self.run(&page.block("confirm that the backup is complete")?).map(drop)
+        self.run(&page.block("confirm that it is complete")?).map(drop)
     }
 
     /// Stops the backup and the store, and moves the data directory aside if it exists.
@@ -347,7 +347,16 @@ impl Machine {
 
 /// The commands of `eyrie backup` that a text proposes, in backticks or on lines of their own.
 pub fn list_advice(text: &str) -> impl Iterator<Item = &str> {
-    text.split(['`', '\n']).map(str::trim).filter(|part| part.starts_with("eyrie backup "))
+    text.split(['`', '\n']).map(str::trim).filter(|part| strip_program(part).is_some())
+}
+
+/// The words of a command of the backup, from its verb on. The main commands are proposed without the word `backup`.
+pub fn strip_program(command: &str) -> Option<&str> {
+    let is_main = |rest: &&str| {
+        let verb = rest.split(' ').next().unwrap_or_default();
+        ["init", "status", "history", "undo", "restore", "recover"].contains(&verb)
+    };
+    command.strip_prefix("eyrie backup ").or_else(|| command.strip_prefix("eyrie ").filter(is_main))
 }
 
 /// The command that starts the store, among the steps of a report.

@@ -1,4 +1,4 @@
-//! The way back, with real parts: upstream etcd and Eyrie are lost, and `eyrie backup restore` brings them back as
+//! The way back, with real parts: upstream etcd and Eyrie are lost, and `eyrie restore` brings them back as
 //! they were at a chosen moment.
 
 use std::path::{Path, PathBuf};

@@ -92,7 +92,7 @@ fn a_restore_without_configuration_warns_that_it_uses_the_server_of_the_archive(
     machine.environment.extend(server.environment());
     machine.run(&format!("sed -i 's|^archive:.*|archive: s3://backups/milvus|' eyrie.yaml\n{TAKE}"))?;
 
-    let restore = "eyrie backup restore --archive s3://backups/milvus --data-dir new --to-bucket s3://milvus-new";
+    let restore = "eyrie restore --archive s3://backups/milvus --data-dir new --to-bucket s3://milvus-new";
     machine.run_expecting(&format!("{restore} --dry-run"), "the archive's server").map(drop)
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use eyrie_test_support::{assert_says, phrase, says};
 use eyrie_tests::clock::now_ms;
-use eyrie_tests::runbook::list_advice;
+use eyrie_tests::runbook::{list_advice, strip_program};
 use eyrie_tests::small_milvus::{GROWING, Message, Outcome, SmallMilvus, collection, log_name};
 use serde_json::Value;
 
@@ -229,7 +229,7 @@ fn refused(milvus: &SmallMilvus, line: &str) -> Result<String> {
 
 /// Runs the first command in `text` that has `flag`. It must succeed; returns its output.
 fn follow(milvus: &SmallMilvus, text: &str, flag: &str) -> Result<String> {
-    let mut commands = list_advice(text).filter_map(|part| part.strip_prefix("eyrie backup "));
+    let mut commands = list_advice(text).filter_map(strip_program);
     let command = commands.find(|command| command.contains(flag));
     let command = command.with_context(|| format!("no command with {flag} is proposed:\n{text}"))?;
     ensure!(command.contains("--config eyrie.yaml"), "`{command}` lacks the configuration");

@@ -24,7 +24,7 @@ fn dropped_and_emptied_collections_come_back_with_their_unflushed_writes() -> Re
     let before_delete = milvus.python(SCRIPT, &["write", &record])?;
     wait_for_row_log(&machine)?;
 
-    let dropped = machine.run("eyrie backup restore --config eyrie.yaml --database default --at before-drop")?;
+    let dropped = machine.run("eyrie restore --config eyrie.yaml --database default --at before-drop -v")?;
     println!("{dropped}");
     assert_says!(dropped, "replayed_writes", 50, 10);
     ensure!(!dropped.contains("WARNING"), "{dropped}");

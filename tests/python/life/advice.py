@@ -56,7 +56,7 @@ class Operator:
         log("the backup is current")
 
     def try_command(self, command: str) -> tuple[bool, str]:
-        if re.match("eyrie backup (recover|undo)", command) and "--yes" not in command:
+        if re.match("eyrie (backup )?(recover|undo)", command) and "--yes" not in command:
             command += " --yes"
         is_done, output = try_run(command)
         log(f"$ {command}\n{output}")
@@ -74,7 +74,7 @@ class Operator:
             if is_done:
                 return outputs
 
-            if advised := re.search("Next: [^`]*`(eyrie backup (recover|restore|undo)[^`]*)`", output):
+            if advised := re.search("Next: [^`]*`(eyrie (backup )?(recover|restore|undo)[^`]*)`", output):
                 command = advised[1]
             elif topics := re.search(DELETE_TOPICS, output):
                 self.deployment.host.ask("delete_topics", topics=topics[1].split(", "))
@@ -99,7 +99,7 @@ class Operator:
 
 
 def find_command(text: str) -> str:
-    command = re.search(r"eyrie backup (restore|recover|undo|heal)[^`\n]*", text)
+    command = re.search(r"eyrie (backup )?(restore|recover|undo|heal)[^`\n]*", text)
     assert command, f"no command is offered:\n{text}"
     return command[0]
 

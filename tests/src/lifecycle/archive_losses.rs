@@ -101,7 +101,7 @@ impl World {
             self.storage.remove(&name)?;
         }
         let rebuild = |identities: &str| self.shell.run(&format!("backup rebuild --config eyrie.yaml{identities}"));
-        let mut outcome = match self.recipient.filter(|_| choice % 3 > 0) {
+        let mut outcome = match self.recipient.filter(|_| !choice.is_multiple_of(3)) {
             Some(index) => rebuild(&format!(" --identity {index}.key"))?,
             None => rebuild(&self.identities())?,
         };

@@ -10,11 +10,18 @@ use super::world::World;
 /// Snapshots come more often than the change log expires, and for three times as long.
 const ROUNDS: usize = 4;
 const ROUND_SECS: i64 = 45;
+/// Retention distrusts a clock that is much further from that of the archive's storage.
+const CLOCK_OFFSET_MAX_SECS: i64 = 540;
 
 impl World {
     pub(super) fn outlive_retention(&mut self, choice: usize) -> Result<()> {
         let is_in_order = self.damage.is_without_trace() && self.can_be_archived() && !self.model.has_had_large_loss();
-        if !is_in_order || self.paused.is_some() || !self.can_advance_clock(ROUNDS as i64 * ROUND_SECS) {
+        let is_clock_trusted = self.clock_offset_secs.abs() + ROUNDS as i64 * ROUND_SECS <= CLOCK_OFFSET_MAX_SECS;
+        if !is_in_order
+            || !is_clock_trusted
+            || self.paused.is_some()
+            || !self.can_advance_clock(ROUNDS as i64 * ROUND_SECS)
+        {
             return Ok(());
         }
         self.stop_writer(Signal::TERM, "TERM")?;

@@ -192,8 +192,13 @@ impl World {
         if let (None, Some(queue)) = (state.checkpoint, &self.queue) {
             state.checkpoint = Some(queue.tick()?);
         }
-        let before = self.model.current().keys_with_checkpoints();
-        state.revision = self.source.write(&before, &state.keys_with_checkpoints())?;
+        // A restore has moved the checkpoints into its queue, and a new collection begins in that queue too.
+        let rebuilt_from = self.queue.as_ref().and_then(|queue| queue.rebuilt_from);
+        let list_keys = |state: &State| {
+            let moved = rebuilt_from.filter(|first| state.checkpoint.is_some_and(|own| own.time < first.time));
+            State { checkpoint: moved.or(state.checkpoint), ..state.clone() }.keys_with_checkpoints()
+        };
+        state.revision = self.source.write(&list_keys(self.model.current()), &list_keys(&state))?;
         self.shell.record(format!("# the source is at revision {}", state.revision));
         self.model.push(state);
         Ok(())

@@ -1,7 +1,7 @@
 //! Milvus's message queue: a rocksmq that the real RocksDB writes, with time ticks as in a running Milvus.
 
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -33,10 +33,12 @@ pub(super) struct Queue {
     pub(super) live: Vec<Write>,
     /// Whether the queue has ever dropped a message, or was replaced.
     pub(super) has_lost_messages: bool,
+    /// The first position in the queue that a restore has written, if any. That queue has no earlier position.
+    pub(super) rebuilt_from: Option<Checkpoint>,
     folder: PathBuf,
     producer: Arc<Mutex<Producer>>,
     /// Its end stops the ticks.
-    _ticker: Sender<()>,
+    _ticker: SyncSender<()>,
 }
 
 struct Producer {
@@ -55,7 +57,7 @@ impl Queue {
     pub(super) fn start(folder: &Path) -> Result<Self> {
         let producer = Producer { database: Some(RocksDb::open(folder)?), last_time: 0, clock_offset_secs: 0 };
         let producer = Arc::new(Mutex::new(producer));
-        let (ticker, stopped) = channel();
+        let (ticker, stopped) = sync_channel(0);
         let ticking = producer.clone();
         std::thread::spawn(move || {
             while stopped.recv_timeout(TICK_PERIOD) == Err(RecvTimeoutError::Timeout) {
@@ -65,7 +67,15 @@ impl Queue {
         });
 
         let folder = folder.to_owned();
-        Ok(Self { written: Vec::new(), live: Vec::new(), has_lost_messages: false, folder, producer, _ticker: ticker })
+        Ok(Self {
+            written: Vec::new(),
+            live: Vec::new(),
+            has_lost_messages: false,
+            rebuilt_from: None,
+            folder,
+            producer,
+            _ticker: ticker,
+        })
     }
 
     /// Inserts or deletes rows. A tick follows, so that the write counts.
@@ -121,7 +131,8 @@ impl Queue {
         self.live = self.written.iter().filter(|write| payloads.contains(&write.payload)).cloned().collect();
         self.has_lost_messages = true;
         self.lock().database = Some(database);
-        self.tick().map(drop)
+        self.rebuilt_from = Some(self.tick()?);
+        Ok(())
     }
 
     fn lock(&self) -> MutexGuard<'_, Producer> {

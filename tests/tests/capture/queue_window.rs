@@ -70,7 +70,7 @@ fn check_of_an_encrypted_archive_says_how_to_get_the_names_of_unflushed_collecti
     assert_says!(check, "collection_by_id", 1);
     ensure!(!check.contains("birds"), "{check}");
     let advice =
-        check.split('`').filter_map(|part| part.strip_prefix("eyrie backup ")).find(|line| line.starts_with("restore"));
+        check.split('`').filter_map(eyrie_tests::runbook::strip_program).find(|line| line.starts_with("restore"));
     let advice = advice.context(check.clone())?;
     let plan = milvus.backup_ok(&advice.replace("KEY", "key"))?;
     assert_says!(plan, "data_at_risk", "default.birds");

@@ -167,7 +167,7 @@ impl Deployment {
 
     /// The age at `at_ms` of the oldest earlier operation that a restored Milvus lacks.
     fn restore_and_measure(&mut self, flags: &str, at_ms: u64) -> Result<u64> {
-        let restore = format!("eyrie backup restore --config eyrie.yaml --data-dir {DATA_DIR} {flags}");
+        let restore = format!("eyrie restore --config eyrie.yaml --data-dir {DATA_DIR} {flags}");
         self.machine.run_expecting(&restore, RESTORED)?;
         self.machine.start_store(&format!("eyrie serve --data-dir {DATA_DIR}"))?;
         self.start_milvus(&[])?;

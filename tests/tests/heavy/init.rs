@@ -1,4 +1,4 @@
-//! `eyrie backup init --from`, for a real Milvus with an embedded etcd and local storage.
+//! `eyrie init --from`, for a real Milvus with an embedded etcd and local storage.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
@@ -93,7 +93,7 @@ fn one_command_protects_a_real_milvus_with_an_embedded_etcd() -> Result<()> {
 
     milvus.python("milvus_session.py", &["unflushed", "birds"])?;
     let has_rows = || -> Result<()> {
-        let history = machine.backup(&format!("history {READ}"), 0)?;
+        let history = machine.backup(&format!("history -v {READ}"), 0)?;
         ensure!(says!(history, "rows_inserted", 20), "{history}");
         Ok(())
     };

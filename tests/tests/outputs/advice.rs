@@ -29,8 +29,8 @@ const FLAGS_OF: [(&str, &[&str]); 10] = [
     ("crates/cli/src/backup/", &["backup", "serve"]),
 ];
 
-/// No help names them: `backup init` passes the first two to its agent, and the last is accepted without an effect.
-const HIDDEN_FLAGS: [&str; 3] = ["--inside", "--for-init", "--replay-unverified"];
+/// No help names them: `init` passes the first two to its agent, the third has no effect, and the others are aliases.
+const HIDDEN_FLAGS: [&str; 5] = ["--inside", "--for-init", "--replay-unverified", "--endpoints", "--write-out"];
 
 /// A command ends with its quotation, its sentence or its line.
 static COMMAND: LazyLock<Regex> = LazyLock::new(|| {

@@ -73,7 +73,9 @@ fn read_helps() -> Result<BTreeMap<String, String>> {
     };
 
     let mut helps = BTreeMap::new();
-    for path in surface::of(&program)?.into_keys() {
+    let surface = surface::of(&program)?;
+    // a main command has the help of its long name
+    for path in surface.keys().filter(|path| !surface.contains_key(&format!("backup {path}"))) {
         let output = program().args(path.split_whitespace()).arg("--help").output()?;
         let text = String::from_utf8([output.stdout, output.stderr].concat())?;
         let lines: Vec<&str> = text.trim().lines().map(str::trim_end).collect();

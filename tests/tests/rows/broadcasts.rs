@@ -173,7 +173,7 @@ fn a_task_of_an_unknown_type_that_stays_open_costs_no_flushed_rows() -> Result<(
 }
 
 fn expect_that_the_queue_is_not_kept(scene: &Scene) -> Result<()> {
-    let restore = "eyrie backup restore --config eyrie.yaml --metadata-only --data-dir kept --keep-queue";
+    let restore = "eyrie restore --config eyrie.yaml --metadata-only --data-dir kept --keep-queue";
     let (is_restored, refusal) = scene.machine.try_run(restore)?;
     ensure!(!is_restored, "{refusal}");
     assert_says!(refusal, "truncate_is_named", "default.refilled");

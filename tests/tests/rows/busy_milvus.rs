@@ -212,7 +212,7 @@ impl Deployment {
 
     /// Only the collection that is dropped and imports that Milvus has revoked have lost rows, and the archive has no gap.
     fn check_history(&self) -> Result<()> {
-        let history = self.machine.run("eyrie backup history --config eyrie.yaml --kind rows.dropped")?;
+        let history = self.machine.run("eyrie history --config eyrie.yaml --kind rows.dropped -v")?;
         let revoked = std::fs::read_to_string(self.machine.path("journal"))?.matches("is_revoked").count();
         let dropped = history.lines().filter(|line| says!(line, "rows_dropped") && !line.contains("brief"));
         ensure!(dropped.count() <= revoked, "{history}");
@@ -228,8 +228,7 @@ impl Deployment {
         self.minio.iter().try_for_each(|minio| minio.delete_bucket(BUCKET))?;
 
         let at = format!("$(date -u -d @{} +%FT%TZ)", at_ms / 1000);
-        let report =
-            self.machine.run(&format!("eyrie backup restore --config eyrie.yaml --data-dir {DATA_DIR} --at {at}"))?;
+        let report = self.machine.run(&format!("eyrie restore --config eyrie.yaml --data-dir {DATA_DIR} --at {at}"))?;
         self.start_store_and_milvus()?;
         let warned = report
             .split_once(&phrase!("deleted_rows_may_be_served_of"))

@@ -203,7 +203,7 @@ fn binlogs_that_are_newer_than_the_row_log_are_not_used() -> Result<()> {
     // a full restore steps back too, unless it leaves out the row log
     let restore = "restore --dry-run --data-dir new --to-bucket ./new-bucket";
     let to_queue = format!("{restore} --to-queue rocksmq://{}", queue.milvus.path("new-queue").display());
-    let plan = queue.milvus.backup_ok(&to_queue)?;
+    let plan = queue.milvus.backup_ok(&format!("{to_queue} -v"))?;
     let earlier =
         plan.split(&phrase!("after_used_revision")).next().and_then(|text| text.rsplit(' ').next()).unwrap_or_default();
     ensure!(!says!(plan, "warning_label"), "{plan}");

@@ -21,9 +21,9 @@ fn heavy_the_buttons_of_the_console_bring_back_the_rows_of_a_real_milvus_and_pla
     machine.backup = Some(machine.start("backup.log", "eyrie agent")?);
     machine.poll("the backup is current", || Ok(machine.try_run("eyrie backup check")?.0))?;
     script(&["delete"])?;
-    machine.poll("the delete is archived", || Ok(says!(machine.run("eyrie backup history")?, "rows_deleted", 600)))?;
+    machine.poll("the delete is archived", || Ok(says!(machine.run("eyrie history -v")?, "rows_deleted", 600)))?;
 
-    let plan = |name: &str| machine.run(&format!("eyrie backup restore --collection {name} --as copy --dry-run"));
+    let plan = |name: &str| machine.run(&format!("eyrie restore --collection {name} --as copy --dry-run"));
     let (twice, brief, birds) = (plan("twice")?, plan("brief")?, plan("birds")?);
     assert_says!(twice, "duplicate_keys_are_counted", 1);
     ensure!(!says!(brief, "duplicate_keys"), "{brief}");

@@ -269,7 +269,7 @@ impl Deployment {
     fn restore_and_compare(&mut self, disaster: Disaster) -> Result<Found> {
         let Disaster { safe_ms, at_ms: ended_ms } = disaster;
         let shown_ms = self.check()?["rows_until_ms"].as_u64().context("the time up to which rows are safe")?;
-        let restore = format!("eyrie backup restore --config eyrie.yaml --identity identity --data-dir {DATA_DIR}");
+        let restore = format!("eyrie restore --config eyrie.yaml --identity identity --data-dir {DATA_DIR}");
         let report = self.machine.run(&restore)?;
         assert_says!(report, "queue_is_rebuilt");
         ensure!(!says!(report, "only_in_queue") && !says!(report, "empty_queue"), "{report}");
@@ -291,7 +291,7 @@ impl Deployment {
     /// What the history names as the time before the writer's one large delete.
     fn time_before_large_delete(&self) -> Result<u64> {
         let flags = "--config eyrie.yaml --identity identity --kind rows.deleted --min-rows 1000 -w json";
-        let entry: Value = serde_json::from_str(&self.machine.run(&format!("eyrie backup history {flags}"))?)?;
+        let entry: Value = serde_json::from_str(&self.machine.run(&format!("eyrie history {flags}"))?)?;
         ensure!(entry["collection"] == "numbers" && entry["rows"].as_u64() >= Some(1200), "{entry}");
         entry["before_ms"].as_u64().context("the time before the delete")
     }

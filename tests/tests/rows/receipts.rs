@@ -236,7 +236,7 @@ fn the_row_log_continues_in_a_queue_that_lost_its_end_and_the_lost_writes_are_na
     let json = queue.milvus.backup("check -w json")?.text;
     ensure!(json.contains(r#""lost_writes":["Milvus"#), "{json}");
 
-    let (_, cure) = checked.split_once("backup recover ").context("a cure")?;
+    let (_, cure) = checked.split_once("eyrie recover ").context("a cure")?;
     let point = cure.split([' ', '`']).take(4).collect::<Vec<_>>().join(" ");
     let report = queue.milvus.backup_ok(&format!("restore {point} {}", queue.targets("before")))?;
     ensure!(!says!(report, "writes_are_lost"), "{report}");

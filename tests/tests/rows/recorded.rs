@@ -121,7 +121,7 @@ fn absolute_paths_of_local_storage_follow_the_objects_to_another_folder() -> Res
     scene.backup("drill")?;
 
     let machine = &mut scene.machine;
-    machine.run("eyrie backup restore --archive ./archive --data-dir moved --to-bucket /var/lib/elsewhere")?;
+    machine.run("eyrie restore --archive ./archive --data-dir moved --to-bucket /var/lib/elsewhere")?;
     machine.store = None;
     machine.start_store("eyrie serve --data-dir moved")?;
     let paths =
@@ -212,7 +212,7 @@ fn archive_and_restore(name: &str) -> Result<()> {
     ensure!(taken.matches(&phrase!("warning_prefix")).count() == usize::from(is_nested), "{taken}");
     scene.backup("check --max-row-age 1m")?;
 
-    let history = scene.backup("history")?;
+    let history = scene.backup("history -v")?;
     assert_says!(history, "rows_flushed", 40, "clustered");
     assert_says!(history, "rows_compacted", 40, "clustered");
     assert_says!(history, "privilege_group", "reading");

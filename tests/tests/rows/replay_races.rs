@@ -31,7 +31,7 @@ struct Deployment {
 fn heavy_check_notices_what_a_real_milvus_stores_wrongly_at_its_start_and_its_advice_mends_it() -> Result<()> {
     let mut deployment = Deployment::start()?;
     deployment.insert_and_kill()?;
-    deployment.restore("eyrie backup recover --at latest")?;
+    deployment.restore("eyrie recover --at latest")?;
 
     let script = source_dir().join("python/faulty_store.py");
     let kind = if has_woodpecker() { "skipped" } else { "doubled" };
@@ -43,7 +43,7 @@ fn heavy_check_notices_what_a_real_milvus_stores_wrongly_at_its_start_and_its_ad
     let (is_ok, checked) = deployment.machine.try_run("eyrie backup check")?;
     ensure!(!is_ok, "{checked}");
     assert_says!(checked, "collection_is_named", "batches");
-    let (is_intact, refused) = deployment.machine.try_run("eyrie backup recover --dry-run")?;
+    let (is_intact, refused) = deployment.machine.try_run("eyrie recover --dry-run")?;
     ensure!(!is_intact, "{refused}");
     assert_says!(refused, "collection_is_named", "batches");
 
@@ -63,7 +63,7 @@ fn heavy_check_notices_what_a_real_milvus_stores_wrongly_at_its_start_and_its_ad
 #[test]
 #[ignore = "it takes half an hour; run it on a busy machine, with EYRIE_QUEUE=kafka"]
 fn check_agrees_with_the_rows_after_a_hundred_restores() -> Result<()> {
-    repeat("restores", |deployment| deployment.restore("eyrie backup recover --at latest").map(drop))
+    repeat("restores", |deployment| deployment.restore("eyrie recover --at latest").map(drop))
 }
 
 #[test]

@@ -24,7 +24,7 @@ fn a_restore_has_the_writes_up_to_its_time_and_no_later_ones() -> Result<()> {
     let entry: Value =
         serde_json::from_str(&queue.milvus.backup("history --min-rows 1000 --kind rows.deleted -w json")?.stdout)?;
     ensure!(entry["collection"] == "birds" && entry["rows"] == 40_000, "{entry}");
-    let advice = queue.milvus.backup("history")?.text;
+    let advice = queue.milvus.backup("history -v")?.text;
     assert_says!(advice, "same_second_is_lost");
     let before = format_time(entry["before_ms"].as_u64().context("the time before it")?)?;
 

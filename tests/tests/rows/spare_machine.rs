@@ -25,7 +25,7 @@ fn a_store_at_a_closed_port_is_not_lost_while_the_archive_grows() -> Result<()> 
     // the advice
     let before = files(&production.path("milvus"))?;
     let targets = "--data-dir copy --to-bucket /var/lib/objects --to-queue woodpecker:///var/lib/objects/wp/files/wp";
-    let report = spare.run(&format!("eyrie backup restore --archive $PRODUCTION/archive {targets}"))?;
+    let report = spare.run(&format!("eyrie restore --archive $PRODUCTION/archive {targets}"))?;
     assert_says!(report, "restore_is_verified");
     assert_says!(report, "own_endpoints", "etcd.endpoints");
     ensure!(files(&production.path("milvus"))? == before, "the rehearsal has changed production's files");
@@ -61,7 +61,7 @@ fn the_bucket_of_production_is_recognized_however_it_is_named() -> Result<()> {
     let machine = &scene.machine;
     let _unreadable_store = Moto::start(&machine.path(""), &machine.place, 2379)?;
 
-    let restore = "eyrie backup restore --data-dir new --empty-queue --to-bucket s3://a-bucket";
+    let restore = "eyrie restore --data-dir new --empty-queue --to-bucket s3://a-bucket";
     let other_name = "AWS_ENDPOINT_URL=http://127.0.0.2:9000";
     let lines = [
         ("", "--into-existing --config eyrie.yaml --to-bucket-root files"),
@@ -119,7 +119,7 @@ fn a_running_milvus_does_not_share_its_emptied_bucket_after_a_loss_of_collection
 /// Runs a restore with each of these flags, while the store has a session of Milvus and its clock advances.
 fn restore_beside_running_milvus(production: &Machine, restores: &[&str]) -> Result<String> {
     let restores: String =
-        restores.iter().map(|flags| format!("eyrie backup restore --data-dir new {flags} || true; ")).collect();
+        restores.iter().map(|flags| format!("eyrie restore --data-dir new {flags} || true; ")).collect();
     production.run(&format!(
         r#"etcdctl put by-dev/meta/session/mixcoord '{{"ServerID":1,"ServerName":"mixcoord","Version":"2.6.3"}}'
         ({restores} touch ended) &

@@ -55,7 +55,7 @@ fn the_page_on_restore_shows_a_plan_and_verbose_output_has_requests_and_causes()
     let scene = archive_recording()?;
     check_output(&scene, &Runbook::read_page("restore.md")?, "For a second Milvus", "", "It prints")?;
 
-    let plan = scene.backup("restore -v --objects-only --into-existing --dry-run")?;
+    let plan = scene.backup("restore -vv --objects-only --into-existing --dry-run")?;
     let requests = ["debug: read s3://backups/milvus/catalog/", "debug: list s3://a-bucket"];
     ensure!(requests.iter().all(|request| plan.contains(request)), "{plan}");
 

@@ -1,4 +1,4 @@
-//! `eyrie backup undo` in a real Milvus, judged by its rows.
+//! `eyrie undo` in a real Milvus, judged by its rows.
 //!
 //! The long form (`EYRIE_LONG=1`) runs 30 seeds instead of 2. `EYRIE_SEED` chooses them.
 
@@ -93,7 +93,7 @@ fn keep_flushed_deletes(scene: &Scene) -> Result<()> {
     let times =
         scene.write(json!([["time"], ["upsert", "birds", 0, 5, 666], ["delete_keys", "birds", 5, 30], ["time"]]))?;
 
-    scene.machine.run(&format!("eyrie backup undo --collection birds --from {} --to {} --yes", times[0], times[1]))?;
+    scene.machine.run(&format!("eyrie undo --collection birds --from {} --to {} --yes", times[0], times[1]))?;
 
     let rows = scene.read("birds")?;
     assert_eq!(rows["ranges"], json!([[0, 5, 666], [10, 20, 2], [20, 100, 1]]));
@@ -105,7 +105,7 @@ fn keep_small_requests(scene: &Scene) -> Result<()> {
     let times = scene.write(json!([["time"], ["delete", "birds", 40, 50], ["delete", "birds", 50, 59], ["time"]]))?;
     let period = format!("--from {} --to {}", times[0], times[1]);
 
-    scene.machine.run(&format!("eyrie backup undo --collection birds {period} --min-rows 10 --yes"))?;
+    scene.machine.run(&format!("eyrie undo --collection birds {period} --min-rows 10 --yes"))?;
 
     assert_eq!(scene.read("birds")?["ranges"], json!([[0, 5, 666], [10, 20, 2], [20, 50, 1], [59, 100, 1]]));
     Ok(())
@@ -114,7 +114,7 @@ fn keep_small_requests(scene: &Scene) -> Result<()> {
 fn undo_both_runs_of_a_script(scene: &Scene) -> Result<()> {
     let delete = json!(["delete_keys", "birds", 30, 40]);
     let times = scene.write(json!([["time"], delete, ["time"], delete, ["time"]]))?;
-    let undo = |from: &str, to: &str| format!("eyrie backup undo --collection birds --from {from} --to {to} --yes");
+    let undo = |from: &str, to: &str| format!("eyrie undo --collection birds --from {from} --to {to} --yes");
 
     scene.machine.run(&undo(&times[1], &times[2]))?;
     scene.machine.run(&undo(&times[0], &times[1]))?;
@@ -130,7 +130,7 @@ fn give_rows_new_keys_once(scene: &Scene) -> Result<()> {
     let machine = &scene.machine;
     let old_keys = scene.call(json!([["flush", "generated"], ["read", "generated"]]))?["keys"].take();
     let times = scene.write(json!([["time"], ["delete", "generated", 100, 1500], ["time"]]))?;
-    let undo = format!("eyrie backup undo --collection generated --from {} --to {} --yes", times[0], times[1]);
+    let undo = format!("eyrie undo --collection generated --from {} --to {} --yes", times[0], times[1]);
 
     let (is_done, refusal) = machine.try_run(&undo)?;
     ensure!(!is_done && refusal.contains("--new-keys"), "{refusal}");
@@ -149,7 +149,7 @@ fn give_rows_new_keys_once(scene: &Scene) -> Result<()> {
 
 fn refuse_unsafe_undos(scene: &mut Scene) -> Result<()> {
     let times = scene.write(json!([["time"], ["delete", "birds", 59, 100], ["time"]]))?;
-    let undo = format!("eyrie backup undo --collection birds --from {} --to {}", times[0], times[1]);
+    let undo = format!("eyrie undo --collection birds --from {} --to {}", times[0], times[1]);
     let refuse = |scene: &Scene, flags: &str, cause: &str| -> Result<()> {
         let (is_done, refusal) = scene.machine.try_run(&format!("echo n | {undo} {flags}"))?;
         ensure!(!is_done, "expected `{cause}`: {refusal}");
@@ -190,7 +190,7 @@ fn follow_the_runbook(scene: &Scene) -> Result<()> {
         Ok(says!(machine.run(&page.block("Find the period")?)?, "rows_inserted", 100))
     })?;
     let (_, history) = machine.try_run(&page.block("Find the period")?)?;
-    assert_says!(history, "undo_is_advised", 1276, "birds", "eyrie backup undo");
+    assert_says!(history, "undo_is_advised", 1276, "birds", "eyrie undo");
 
     let with_times = |after| {
         Ok::<_, anyhow::Error>(page.block(after)?.replace("10:42:07", &times[0]).replace("10:42:09", &times[1]))
@@ -219,7 +219,7 @@ fn follow_the_runbook(scene: &Scene) -> Result<()> {
 fn press_the_button(scene: &Scene) -> Result<()> {
     scene.write(json!([["pause"], ["delete", "birds", 5000, 5250], ["pause"], ["upsert", "birds", 5000, 5010, 3]]))?;
     scene.machine.poll("the write is archived", || {
-        Ok(says!(scene.machine.run("eyrie backup history --kind rows")?, "exactly_rows_upserted", 10))
+        Ok(says!(scene.machine.run("eyrie history --kind rows -v")?, "exactly_rows_upserted", 10))
     })?;
     press(&scene.machine, "undo")?;
 
@@ -242,7 +242,7 @@ fn restore_repeated_keys_and_widen_the_period(scene: &Scene) -> Result<()> {
 
     // Milvus 2.3 does not return all keys from a segment that repeats some, but counts their rows
     for (from, counts) in [(&times[1], [0, 0, 5]), (&times[0], [5, 5, 0])] {
-        scene.machine.run(&format!("eyrie backup undo --collection twice --from {from} --to {} --yes", times[2]))?;
+        scene.machine.run(&format!("eyrie undo --collection twice --from {from} --to {} --yes", times[2]))?;
         assert_eq!(scene.call(json!([["count", "twice", 1, 2, 3]]))?["counts"], json!(counts));
     }
     Ok(())
@@ -254,7 +254,7 @@ fn undo_two_mistakes_beside_an_idle_milvus(scene: &Scene) -> Result<()> {
     let times = scene.write(steps)?;
     let undo = |first: usize, flag| {
         let period = format!("--from {} --to {}", times[first], times[first + 1]);
-        scene.machine.run(&format!("eyrie backup undo --collection birds {period} {flag}"))
+        scene.machine.run(&format!("eyrie undo --collection birds {period} {flag}"))
     };
 
     // each plan needs a new mark of the row log
@@ -277,7 +277,7 @@ fn continue_with_new_keys_after_a_kill(scene: &Scene) -> Result<()> {
     let old_keys = scene.read("generated")?["keys"].take();
     let steps = json!([["flush", "generated"], ["time"], ["delete", "generated", 100, 9000], ["time"]]);
     let times = scene.write(steps)?;
-    let undo = format!("eyrie backup undo --collection generated --from {} --to {} --yes", times[0], times[1]);
+    let undo = format!("eyrie undo --collection generated --from {} --to {} --yes", times[0], times[1]);
     let (is_done, refusal) = machine.try_run(&undo)?;
     ensure!(!is_done && refusal.contains("--new-keys new-keys.csv"), "{refusal}");
     assert_eq!(scene.read("generated")?["count"], 100);
@@ -315,7 +315,7 @@ fn continue_with_new_keys_after_a_kill(scene: &Scene) -> Result<()> {
 
 fn refuse_without_every_later_write(scene: &mut Scene) -> Result<()> {
     let times = scene.write(json!([["pause"], ["time"], ["delete", "birds", 100, 200], ["time"]]))?;
-    let undo = format!("eyrie backup undo --collection birds --from {} --to {} --yes", times[0], times[1]);
+    let undo = format!("eyrie undo --collection birds --from {} --to {} --yes", times[0], times[1]);
     let refuse = |scene: &Scene, cause: &str| {
         let (is_done, refusal) = scene.machine.try_run(&undo)?;
         ensure!(!is_done, "{refusal}");
@@ -324,7 +324,7 @@ fn refuse_without_every_later_write(scene: &mut Scene) -> Result<()> {
         Ok(refusal)
     };
     scene.machine.poll("the delete is archived", || {
-        Ok(says!(scene.machine.run("eyrie backup history --kind rows")?, "exactly_rows_deleted", 100))
+        Ok(says!(scene.machine.run("eyrie history --kind rows -v")?, "exactly_rows_deleted", 100))
     })?;
 
     // both happen while the question waits for its answer
@@ -355,7 +355,7 @@ fn refuse_without_every_later_write(scene: &mut Scene) -> Result<()> {
 
     scene.machine.run("cp eyrie.yaml with-queue.yaml; sed -i 's/queue: {[^}]*}, //' eyrie.yaml; eyrie backup take")?;
     let refusal = refuse(scene, "queue_was_turned_off")?;
-    let advice = refusal.split('`').find(|text| text.starts_with("eyrie backup restore")).context("a command")?;
+    let advice = refusal.split('`').find(|text| text.starts_with("eyrie restore")).context("a command")?;
     scene.machine.run(advice)?;
 
     // the imported rows have another price, and Milvus may not serve them yet

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::woodpecker_peer::WoodpeckerPeer;
 
 const CHANNEL: &str = "by-dev-rootcoord-dml_0";
-const RESTORE: &str = "eyrie backup restore --config eyrie.yaml --data-dir /var/lib/eyrie-store/data";
+const RESTORE: &str = "eyrie restore --config eyrie.yaml --data-dir /var/lib/eyrie-store/data";
 /// Milvus's types of messages.
 const TICK: &str = "1";
 const INSERT: &str = "2";
@@ -86,7 +86,7 @@ fn heavy_a_replica_has_the_log_and_members_that_are_restored_one_by_one_get_the_
 
 #[test]
 fn heavy_a_restore_of_objects_notices_that_the_log_was_lost_with_the_bucket() -> Result<()> {
-    const OBJECTS: &str = "eyrie backup restore --config eyrie.yaml --objects-only --into-existing";
+    const OBJECTS: &str = "eyrie restore --config eyrie.yaml --objects-only --into-existing";
     let (mut scene, mut peer) = Scene::start("v0.1.6", false)?;
     let written = scene.append_inserts(&mut peer, 4)?;
     scene.machine.run("eyrie backup take --config eyrie.yaml")?;

@@ -125,10 +125,9 @@ fn a_long_history_begins_with_its_drops() -> Result<()> {
 
     let history = milvus.backup("history")?.stdout;
     let lines: Vec<&str> = history.lines().collect();
-    assert_says!(lines[0], "unusual_heading");
-    ensure!(lines[0] == phrase!("unusual_heading"), "{history}");
-    assert_says!(lines[1], "collection_dropped", "trial7");
-    ensure!(lines.len() > 25, "{history}");
+    ensure!(lines[1] == phrase!("unusual_heading") && lines.len() <= 15, "{history}");
+    assert_says!(lines[2], "collection_dropped", "trial7");
+    ensure!(milvus.backup("history -v")?.stdout.lines().count() >= 25);
     Ok(())
 }
 

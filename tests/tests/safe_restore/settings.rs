@@ -21,9 +21,9 @@ fn an_empty_machine_gets_its_data_and_its_settings_without_their_secrets() -> Re
     machine.stop()?;
     machine.run(&format!("rm -r {DATA_DIR} objects eyrie eyrie.yaml milvus.yaml"))?;
 
-    let (is_restored, refusal) = machine.try_run("eyrie backup restore --archive ./archive")?;
+    let (is_restored, refusal) = machine.try_run("eyrie restore --archive ./archive")?;
     ensure!(!is_restored && refusal.contains("--data-dir") && refusal.contains("--to-bucket"), "{refusal}");
-    let report = machine.run_expecting("eyrie backup recover --archive ./archive --yes", RESTORED)?;
+    let report = machine.run_expecting("eyrie recover --archive ./archive --yes", RESTORED)?;
     assert_says!(report, "key_is_found", "eyrie-backup.key");
     ensure!(report.contains("common.security.authorizationEnabled: true"), "{report}");
     ensure!(files(&machine.path("objects"))? == objects, "the objects differ");
@@ -48,14 +48,11 @@ fn the_unit_of_a_recovered_machine_starts_the_agent_without_variables() -> Resul
     machine.environment.extend(server.environment());
     machine.run("eyrie backup take")?;
     // a restore creates the bucket
-    machine.run(
-        "eyrie backup restore --objects-only --to-bucket s3://backups; eyrie mirror archive s3://backups/milvus",
-    )?;
+    machine.run("eyrie restore --objects-only --to-bucket s3://backups; eyrie mirror archive s3://backups/milvus")?;
     machine.stop()?;
     machine.run(&format!("rm -r {DATA_DIR} objects archive eyrie eyrie.yaml milvus.yaml"))?;
 
-    let report =
-        machine.run_expecting("eyrie backup recover --archive s3://backups/milvus --yes", "systemctl enable")?;
+    let report = machine.run_expecting("eyrie recover --archive s3://backups/milvus --yes", "systemctl enable")?;
     machine.start_store(find_store_command(&report)?)?;
     let command =
         machine.run("cp eyrie-backup/eyrie.yaml .; sed -n s/^ExecStart=//p eyrie-backup/eyrie-agent.service")?;
@@ -70,7 +67,7 @@ fn an_embedded_etcd_gets_its_directory_and_the_plan_is_printed_once() -> Result<
     machine.stop()?;
     machine.run(&format!("rm -r {DATA_DIR} objects eyrie eyrie.yaml milvus.yaml"))?;
 
-    let on_terminal = "echo y | TERM=dumb script -qec 'eyrie backup recover --archive ./archive' /dev/null";
+    let on_terminal = "echo y | TERM=dumb script -qec 'eyrie recover --archive ./archive' /dev/null";
     let output = machine.run_expecting(on_terminal, RESTORED)?;
     ensure!(machine.path("eyrie-store/data/member/snap/db").exists(), "{output}");
     ensure!(!says!(output, "start_the_store") && !output.contains("FIRST"), "{output}");
@@ -91,7 +88,7 @@ fn heavy_an_empty_machine_gets_the_owners_of_the_lost_one() -> Result<()> {
     machine.stop()?;
     machine.run("rm -r eyrie-store objects eyrie eyrie.yaml milvus.yaml")?;
 
-    assert_says!(machine.run("eyrie backup recover --archive ./archive --yes")?, "start_as_owner", 4712);
+    assert_says!(machine.run("eyrie recover --archive ./archive --yes")?, "start_as_owner", 4712);
     let others =
         machine.run(&format!("find objects eyrie-store/*/user.yaml ! -uid 4711; find {DATA_DIR} ! -uid 4712"))?;
     ensure!(others.is_empty(), "{others}");
@@ -106,8 +103,7 @@ fn the_settings_name_the_targets_of_each_restore() -> Result<()> {
     machine.environment.extend(server.environment());
 
     for bucket in ["first", "second"] {
-        let report =
-            machine.run(&format!("rm -rf copy; eyrie backup restore --data-dir copy --to-bucket s3://{bucket}"))?;
+        let report = machine.run(&format!("rm -rf copy; eyrie restore --data-dir copy --to-bucket s3://{bucket}"))?;
         let file =
             report.split_whitespace().find(|word| word.ends_with("/user.yaml")).with_context(|| report.clone())?;
         let written =
@@ -124,7 +120,7 @@ fn changed_settings_are_archived_while_the_backup_runs() -> Result<()> {
     machine.start_backup()?;
     machine.run("sed -i s/77/88/ milvus.yaml")?;
     machine.poll("a restore has the new settings", || {
-        let restore = "rm -rf new*; sleep 3; eyrie backup restore --metadata-only --data-dir new >/dev/null";
+        let restore = "rm -rf new*; sleep 3; eyrie restore --metadata-only --data-dir new >/dev/null";
         Ok(machine.run(&format!("{restore}; cat new-settings-*/user.yaml"))?.contains("'88'"))
     })?;
 
@@ -146,7 +142,7 @@ fn commands_say_which_configuration_they_have_found() -> Result<()> {
 
     let of_init = "mkdir eyrie-backup; mv eyrie.yaml eyrie-backup; EYRIE_CONFIG= eyrie backup list";
     assert_says!(machine.run(of_init)?, "configuration_is_named", "eyrie-backup/eyrie.yaml");
-    let help = machine.run("eyrie backup restore -h")?;
+    let help = machine.run("eyrie restore -h")?;
     ensure!(help.lines().count() <= 45, "{help}");
     Ok(())
 }

@@ -56,7 +56,7 @@ fn state(milvus: &Milvus) -> Result<Value> {
 
 /// Returns the revision before the drop.
 fn history_shows_the_drop(world: &World) -> Result<i64> {
-    for line in ["history".to_owned(), format!("history {ENCRYPTED_IN_S3}")] {
+    for line in ["history -v".to_owned(), format!("history -v {ENCRYPTED_IN_S3}")] {
         let history = world.run(&line)?;
         assert_says!(history, "collection_created", "birds");
         assert_says!(history, "flush_event", "birds");
@@ -73,7 +73,7 @@ fn history_shows_the_drop(world: &World) -> Result<i64> {
         assert_says!(history, "collection_renamed", "final", "draft");
         assert_says!(history, "collection_dropped_with_rows", "birds", "3,000");
     }
-    assert_says!(world.run("history --collection draft")?, "collection_dropped", "final");
+    assert_says!(world.run("history -v --collection draft")?, "collection_dropped", "final");
     let drops = world.json("history --collection birds --kind dropped")?;
     let before = drops[0]["before_revision"].as_i64().context("a revision")?;
     let dropped_at = drops[0]["revision"].as_i64().context("a revision")?;

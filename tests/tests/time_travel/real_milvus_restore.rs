@@ -25,7 +25,7 @@ fn heavy_a_dropped_collection_is_restored_by_one_command_and_exported() -> Resul
     tail.line(|line| line["event"] == "recoverable" && line["revision"].as_i64() >= Some(dropped))?;
 
     let history = output(&mut world.command("history --identity key --kind dropped")?, 0)?.1;
-    has_all(&history, &["eyrie backup restore --config eyrie.yaml --identity key --collection birds --at "])?;
+    has_all(&history, &["eyrie restore --config eyrie.yaml --identity key --collection birds --at "])?;
     world.refuses("restore --collection birds --at before-drop", "--identity")?;
     world.refuses("restore --collection birds --data-dir new", "cannot be used with")?;
     assert_says!(world.refusal("restore --at before-drop --data-dir new")?, "add_collection", "--collection");

@@ -39,8 +39,7 @@ fn rows_return_from_the_replica_with_a_rotated_key() -> Result<()> {
 
     let mut deployment = erase_first_site(deployment)?;
     configure(&deployment.machine, &format!("archive: {replica}"), &new)?;
-    let (is_restored, output) =
-        deployment.machine.try_run("eyrie backup restore --config eyrie.yaml --data-dir other")?;
+    let (is_restored, output) = deployment.machine.try_run("eyrie restore --config eyrie.yaml --data-dir other")?;
     ensure!(!is_restored, "restored without a key:\n{output}");
     deployment.machine.follow_all_lost("--identity new.key")?;
     deployment.start_milvus(&[])?;
