@@ -86,7 +86,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Milvus has moved to an etcd, bucket or queue that is not backed up
-          description: Milvus's new data is not backed up. Run `eyrie backup init` with --replace.
+          description: Milvus's new data is not backed up. Run `eyrie init` with --replace.
       - alert: EyrieBackupRowsStoredWrongly
         expr: eyrie_backup_alarm{alarm="rows_stored_wrongly"} == 1
         labels: {severity: critical}

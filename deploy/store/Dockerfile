@@ -5,7 +5,7 @@ WORKDIR /src
 COPY . .
 # The sources come without .git.
 ARG EYRIE_COMMIT
-# The name under which the image is published. `eyrie backup init` gives it to the agent.
+# The name under which the image is published. `eyrie init` gives it to the agent.
 ARG EYRIE_IMAGE
 RUN cargo build --profile shipped --locked -p eyrie
 

@@ -44,7 +44,7 @@ backup:
   enabled: false
   # true: zero replicas.
   stopped: false
-  # Milvus's release in this namespace, so that `eyrie backup recover` finds this agent.
+  # Milvus's release in this namespace, so that `eyrie recover` finds this agent.
   milvusRelease: ""
   # eyrie.yaml: docs/backup.md and docs/agent.md. Templates in it are filled in. From a file: --set-file backup.config=eyrie.yaml
   config: |
