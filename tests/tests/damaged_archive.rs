@@ -1,7 +1,7 @@
 //! Damage to an archive: how long it is remembered, and who notices it.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -24,7 +24,8 @@ fn a_lost_pack_counts_with_all_its_objects_on_every_timeline_until_it_is_repaire
     milvus.flush(999)?;
     milvus.backup_ok("take")?;
     milvus.backup_ok("restore --data-dir restored --to-bucket bucket")?;
-    fs::remove_file(only_file(&milvus.path("archive/packs"))?)?;
+    // a busy machine divides the objects among several packs
+    paths_below(&milvus.path("archive/packs"))?.iter().try_for_each(fs::remove_file)?;
     ensure!(milvus.backup("verify")?.code == 1);
 
     // only the objects with the last names are still needed, and Milvus has lost them too
@@ -51,11 +52,11 @@ fn a_file_that_is_put_back_is_no_longer_damage() -> Result<()> {
         let milvus = SmallMilvus::start()?;
         milvus.flush_many(1, OBJECTS)?;
         milvus.backup_ok("take")?;
-        let file = only_file(&milvus.path("archive").join(folder))?;
-        fs::rename(&file, milvus.path("away"))?;
+        let files = milvus.path("archive").join(folder);
+        fs::rename(&files, milvus.path("away"))?;
         ensure!(milvus.backup("verify")?.code == 1 && milvus.backup("check")?.code != 0);
 
-        fs::rename(milvus.path("away"), &file)?;
+        fs::rename(milvus.path("away"), &files)?;
         milvus.backup_ok("restore --data-dir new --to-bucket ./new-bucket")?;
         ensure!(paths_below(&milvus.path("new-bucket/insert_log"))?.len() as u64 == OBJECTS);
         milvus.backup_ok("verify")?;
@@ -408,10 +409,4 @@ fn check_and_take_notice_files_that_are_gone() -> Result<()> {
         }
     }
     Ok(())
-}
-
-fn only_file(folder: &Path) -> Result<PathBuf> {
-    let mut files = paths_below(folder)?;
-    ensure!(files.len() == 1, "{files:?}");
-    Ok(files.remove(0))
 }

@@ -19,8 +19,8 @@ use super::world::{Features, Ports, World};
 
 /// Seeds and steps of the short form and of the long form.
 const SIZES: [(u64, usize); 2] = [(12, 25), (500, 60)];
-/// Histories that run at once for each core.
-const HISTORIES_PER_CORE: usize = 12;
+/// A history often waits. With more at once, other tests of the same run get too little time.
+const HISTORIES_PER_CORE: usize = 3;
 /// Time limit of a command and of each wait. The slowest promise, that of changed users, is one minute.
 const TIMEOUT_SECS: u64 = 90;
 /// No further round of shrinking begins after this time.

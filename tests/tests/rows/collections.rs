@@ -207,7 +207,7 @@ fn binlogs_that_are_newer_than_the_row_log_are_not_used() -> Result<()> {
     let earlier =
         plan.split(&phrase!("after_used_revision")).next().and_then(|text| text.rsplit(' ').next()).unwrap_or_default();
     ensure!(!says!(plan, "warning_label"), "{plan}");
-    assert_says!(plan, "plan_names_revision", earlier, 1);
+    assert_says!(plan, "plan_names_revision", earlier);
     let refusal = queue.milvus.backup(&format!("{to_queue} --shard 1/2"))?.text;
     ensure!(refusal.contains(&format!("--at {earlier}`")), "{refusal}");
     let plan = queue.milvus.backup_ok(&format!("{restore} --empty-queue"))?;

@@ -92,6 +92,12 @@ pub(super) async fn run_checks(config: &Config, checks: Checks) -> Result<Findin
     if checks.tests_notices {
         check_notices(config).await?;
     }
+    prepare_archive(&archive, is_missing, &mut findings).await?;
+    Ok(findings)
+}
+
+/// Creates a missing bucket, and tests that a new archive can be written.
+async fn prepare_archive(archive: &Bucket, is_missing: bool, findings: &mut Findings) -> Result<()> {
     if is_missing {
         archive.create_bucket().await?;
         findings.is_created = true;
@@ -99,7 +105,7 @@ pub(super) async fn run_checks(config: &Config, checks: Checks) -> Result<Findin
     if !findings.has_backups {
         archive.is_conditional().await.map_err(|error| Error::from(error).context("the archive cannot be written"))?;
     }
-    Ok(findings)
+    Ok(())
 }
 
 fn advise_on_etcd(is_embedded: bool) -> &'static str {
