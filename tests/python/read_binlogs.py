@@ -7,6 +7,7 @@ Deletes are the field -1. A type ends with `?` if both the log and its column sa
 
 import io
 import json
+import os
 import pathlib
 import struct
 import sys
@@ -23,4 +24,6 @@ for path in sorted(path for path in pathlib.Path(sys.argv[1], "binlogs").rglob("
 
     entry = fields.setdefault(field, [f"{table.field(0).type}{'?' * table.field(0).nullable}"])
     entry += [value.hex() if isinstance(value, bytes) else value for value in table.column(0).to_pylist()]
-print(json.dumps(fields))
+print(json.dumps(fields), flush=True)
+# A thread of Arrow that frees a Python object while the interpreter shuts down aborts the process.
+os._exit(0)

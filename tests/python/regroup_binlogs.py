@@ -7,6 +7,7 @@ source: hidden fields and the primary key in group 0, other scalars in group 1, 
 """
 
 import json
+import os
 import shutil
 import sys
 from pathlib import Path
@@ -59,3 +60,5 @@ def main() -> None:
 
 
 main()
+# A thread of Arrow that frees a Python object while the interpreter shuts down aborts the process.
+os._exit(0)
