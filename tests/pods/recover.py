@@ -185,7 +185,7 @@ def everything():
     kubectl("scale", f"statefulset/{MEMBERS[0][:-2]}", "--replicas=0")
     kubectl("delete", "pvc", *[f"data-{member}" for member in MEMBERS])
 
-    killed_in, flags = 0, ["--yes", "--workers", "2" if STORE == "eyrie" else "1"]
+    killed_in, flags = 0, ["--yes", "-v", "--workers", "2" if STORE == "eyrie" else "1"]
     while True:
         command = subprocess.Popen([*RECOVER, *flags], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True, start_new_session=True)
         lines = []

@@ -99,7 +99,7 @@ def copy():
     for line in command.stdout:
         printed += line
         print(line, end="", flush=True)
-        if line.startswith("step 1 of"):
+        if line.startswith("stopping the services"):
             later = session(OLD, "more")
     assert command.wait() == 0 and "Recovered: " in printed and "has NO BACKUP" in printed
     assert session(NEW, "digest") == earlier != later

@@ -40,7 +40,7 @@ class Project:
             run("rm", "-r", entry)
 
     def kill_recover_in(self, words):
-        command = subprocess.Popen(RECOVER, stderr=subprocess.PIPE, text=True, start_new_session=True, **self.as_user)
+        command = subprocess.Popen([*RECOVER, "-v"], stderr=subprocess.PIPE, text=True, start_new_session=True, **self.as_user)
         for line in command.stderr:
             print(line, end="", flush=True)
             if re.match(rf"step .*: {words}", line):

@@ -66,6 +66,9 @@ pub struct RestoreSteps {
     pub present: u64,
     /// What is not restored, and why: one user-readable line each.
     pub lost: Vec<String>,
+    /// The same losses without revisions and timelines.
+    #[serde(skip)]
+    pub lost_in_short: Vec<String>,
     /// Further notes for the user.
     pub notes: Vec<PointNote>,
 }
@@ -73,7 +76,12 @@ pub struct RestoreSteps {
 impl RestoreSteps {
     /// The steps for the metadata of a recovery point, and for the data directories of these members.
     pub fn new(target: &RecoveryPoint, members: &[String]) -> Self {
-        let mut plan = Self { lost: lost_by_time(target), notes: target.notes.clone(), ..Self::default() };
+        let mut plan = Self {
+            lost: lost_by_time(target),
+            lost_in_short: summarize_lost_by_time(target),
+            notes: target.notes.clone(),
+            ..Self::default()
+        };
         plan.metadata(target);
         plan.steps.extend(members.iter().map(|name| Step::WriteMember { name: name.clone() }));
         plan.steps.push(Step::Verify);
@@ -108,6 +116,19 @@ impl RestoreSteps {
             after = after.max(piece.last);
         }
     }
+}
+
+fn summarize_lost_by_time(target: &RecoveryPoint) -> Vec<String> {
+    let end = target.known_until_ms.filter(|_| target.gives_up.is_none());
+    let has_later_changes = target.gives_up.is_some() || target.later_timeline.is_some();
+    let archived = format!("`{}` shows the changes that stay in the archive", command!("history"));
+    let later = match (end, has_later_changes) {
+        (Some(end), false) => Some(format!("changes after {end}: the backup ends at that time")),
+        (Some(end), true) => Some(format!("changes after {end}; {archived}")),
+        (None, true) => Some(format!("changes after this point in time; {archived}")),
+        (None, false) => None,
+    };
+    later.into_iter().chain(target.lacks.as_ref().map(ToString::to_string)).collect()
 }
 
 fn lost_by_time(target: &RecoveryPoint) -> Vec<String> {

@@ -104,8 +104,8 @@ pub(crate) const RESCUE_UNNOTICED_MS: u64 = 40_000;
 /// Segments whose primary keys are in memory at a time while the rows of a collection are counted.
 pub(crate) const SEGMENTS_COUNTED_AT_ONCE: usize = 4;
 
-/// Collections that the summary of a restore lists. A whole recovery is to fit into 40 lines.
-pub(crate) const SUMMARY_COLLECTIONS_MAX: usize = 5;
+/// Collections that the summary of a restore lists. A whole recovery is to fit on one screen.
+pub(crate) const SUMMARY_COLLECTIONS_MAX: usize = 3;
 
 /// IDs that each attempt of a restore takes for Woodpecker's logs; more than Milvus has physical channels.
 pub(crate) const LOG_IDS_PER_RESTORE: u64 = 10_000;

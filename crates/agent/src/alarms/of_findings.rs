@@ -3,14 +3,15 @@
 use eyrie_archive::assessment::{DamagedFiles, EvidenceDepth, Finding, StoreFault};
 use eyrie_archive::record::{CheckState, Drilled, WriteCheck};
 use eyrie_archive::{LossCause, MissingData, SourceLoss, Verdict};
-use eyrie_repository::archive::point_in_time::format_at;
 use eyrie_repository::wording::{duration, plural};
 use eyrie_text::command;
 
 use super::facts::{Phase, SILENCE_MAX_MS};
 use super::health::AlarmContext;
 use super::{Alarm, AlarmKind};
-use crate::assessment::{MOVED_ADVICE, UNNAMED_ADVICE, advise_on_drill, advise_on_rows, describe, write_drill_flags};
+use crate::assessment::{
+    MOVED_ADVICE, UNNAMED_ADVICE, advise_on_drill, advise_on_rows, describe, propose_recovery, write_drill_flags,
+};
 
 /// After a restore, the backup reads every object once before a point in time is complete.
 const FIRST_POINT_AFTER_RESTORE_MS: u64 = 3_600_000;
@@ -257,10 +258,8 @@ impl AlarmContext<'_> {
 
     fn source_lost_data(&self, loss: &SourceLoss) -> Alarm {
         let advice = format!(
-            "To recover the lost data, restore with `--timeline {} --at {}`. If the loss is intended, run \
-             `{acknowledge}`. See what can be restored:",
-            loss.timeline,
-            format_at(loss.at()),
+            "To get the lost data back, run `{}`. If the loss is intended, run `{acknowledge}`. See what can be restored:",
+            propose_recovery(loss),
             acknowledge = command!("acknowledge")
         );
         let newest = self.protection.and_then(|known| known.newest.as_ref());

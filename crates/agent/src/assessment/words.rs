@@ -2,7 +2,7 @@
 
 use eyrie_archive::assessment::{DamagedFiles, EvidenceDepth, Finding, ReplicaFault, StoreFault};
 use eyrie_archive::record::{DrillCheck, Drilled, SegmentFault, SegmentFaultKind};
-use eyrie_archive::{MissingData, Revision, TimelineId, Verdict};
+use eyrie_archive::{MissingData, Revision, SourceLoss, TimelineId, Verdict};
 use eyrie_milvus::object::is_of_snapshot;
 use eyrie_repository::archive::point_in_time::format_at;
 use eyrie_repository::wording::{duration, plural};
@@ -86,6 +86,15 @@ pub fn quote(command: ProposedCommand) -> String {
     format!("`{command}`")
 }
 
+/// The command that restores the point in time before a loss. After the loss of etcd, `recover` chooses that point by itself.
+pub fn propose_recovery(loss: &SourceLoss) -> ProposedCommand {
+    if loss.is_lost_store() {
+        command!("recover")
+    } else {
+        command!("recover --timeline {} --at {}", loss.timeline, format_at(loss.at()))
+    }
+}
+
 impl Advisor {
     /// The next step for a finding, without a full stop.
     pub fn advise(&self, finding: &Finding) -> String {
@@ -125,7 +134,7 @@ impl Advisor {
             Finding::SourceLost { loss, .. } => format!(
                 "{loss}. To get that data back, run {}. If clients have dropped collections, {} shows how to restore them \
                  without a stop. If the loss was intended, run {}",
-                quote(command!("recover --timeline {} --at {}", loss.timeline, format_at(loss.at()))),
+                quote(propose_recovery(loss)),
                 quote(command!("history")),
                 quote(command!("acknowledge"))
             ),

@@ -224,7 +224,7 @@ impl Worker {
             version: find_newest_release(&plan),
             keeps_queue,
             warnings: plan.warnings.lines().into_iter().chain(space_warning).collect(),
-            lost: plan.not_restored.lines(),
+            lost: plan.summarize_losses(),
         })
     }
 

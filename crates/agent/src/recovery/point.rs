@@ -220,7 +220,7 @@ impl RecoveredPoint<'_> {
             objects_copied: report.objects_copied,
             moved: name_paths(&moved),
             kept_objects,
-            lost: report.not_restored.lines(),
+            lost: report.summarize_losses(),
             warnings: report.warnings.lines(),
         })
     }

@@ -236,8 +236,8 @@ fn parse(program: &str, args: &[OsString]) -> Exit<Arguments> {
     let arguments: Arguments = crate::arguments::parse_as(command, program, args.to_vec())?;
     crate::output::set_verbose(arguments.verbose > 0);
     // the requests would bury what the short answer of a main command leaves to -v
-    let verb = args.iter().find(|word| !word.as_encoded_bytes().starts_with(b"-"));
-    let is_main = verb.is_some_and(|verb| list_main_commands().any(|main| verb == main));
+    let words: Vec<&str> = args.iter().map_while(|word| word.to_str()).collect();
+    let is_main = relay::find_verb(&words).is_some_and(|verb| list_main_commands().any(|main| verb == main));
     if arguments.verbose > u8::from(is_main) {
         crate::request_log::enable();
     }

@@ -1,10 +1,9 @@
 //! Displays the verdict on the newest point in time, in the same words for every command.
 
-use eyrie_agent::assessment::{Advisor, ShownFinding, describe};
+use eyrie_agent::assessment::{Advisor, ShownFinding, describe, propose_recovery};
 use eyrie_archive::assessment::{Assessment, EvidenceDepth, Finding, Judge};
 use eyrie_archive::{Catalog, Completeness, Installations, Protection, UnixMillis, Verdict};
 use eyrie_repository::Archive;
-use eyrie_repository::archive::point_in_time::format_at;
 use eyrie_repository::wording::duration;
 use eyrie_text::{command, command_name};
 use serde_json::{Value, json};
@@ -118,12 +117,9 @@ pub(super) fn details(protection: &Protection, catalog: &Catalog, now: UnixMilli
     }
     if let Some(loss) = &protection.loss {
         page += &format!(
-            "Warning: {loss}.\n  Next: to get the lost data back, restore with --timeline {} --at {}\n  In Kubernetes \
-             or Compose, `{recover}` restores Milvus.\n  If the loss was intended, run `{acknowledge}`.\n",
-            loss.timeline,
-            format_at(loss.at()),
-            acknowledge = command!("acknowledge"),
-            recover = command_name!("recover")
+            "Warning: {loss}.\n  Next: to get the lost data back, run `{}`\n  If the loss was intended, run `{}`.\n",
+            propose_recovery(loss),
+            command!("acknowledge")
         );
     }
     page

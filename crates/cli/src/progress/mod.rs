@@ -107,6 +107,11 @@ impl Progress {
         Arc::new(Self::start("", output, STATUS, None, Duration::ZERO))
     }
 
+    /// The same, but a pipe gets no line about quick steps.
+    pub(crate) fn status_if_slow(output: Output) -> Arc<Self> {
+        Arc::new(Self::start("", output, STATUS, None, LINE_EVERY))
+    }
+
     /// The same for a daemon: each line has time and level, unless it goes to a terminal.
     pub(crate) fn log(output: Output) -> Arc<Self> {
         Arc::new(Self { is_log: true, ..Self::start("", output, STATUS, None, Duration::ZERO) })

@@ -6,6 +6,7 @@ use eyrie_platform::recover::ProgressLine;
 use serde_json::json;
 
 use super::{Output, Progress};
+use crate::output::is_verbose;
 
 /// The output of `recover` and `init` while their workers run.
 pub(crate) struct WorkerOutput {
@@ -22,12 +23,14 @@ impl WorkerOutput {
 
     /// Details are indented below their step.
     pub(crate) fn show(&self, line: ProgressLine) {
-        if matches!(line, ProgressLine::Step(_)) {
+        if matches!(line, ProgressLine::Step(_) | ProgressLine::JournalStep { .. }) {
             self.finish();
         }
         let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
         let line = &match line {
-            ProgressLine::Step(text) => text,
+            ProgressLine::JournalStep { step, .. } if is_verbose() || self.output == Output::Json => step,
+            ProgressLine::Step(text) | ProgressLine::JournalStep { phase: Some(text), .. } => text,
+            ProgressLine::JournalStep { phase: None, .. } => return,
             ProgressLine::Detail(text) => format!("  {text}"),
             ProgressLine::Counts(counts) => {
                 return progress.get_or_insert_with(|| Progress::new(self.verb, self.output)).set(counts);

@@ -61,7 +61,6 @@ impl Report {
     }
 
     fn write(&self, f: &mut fmt::Formatter<'_>, has_details: bool) -> fmt::Result {
-        write_warnings(f, &self.warnings)?;
         f.write_str(if self.ok { "Recovered: " } else { "NOT VERIFIED. Milvus was started after this restore: " })?;
         // An interrupted attempt may have copied objects too, so their number is only in JSON.
         match &self.restored {
@@ -74,12 +73,13 @@ impl Report {
             None => writeln!(f, "the missing objects.")?,
         }
 
+        self.warnings.iter().try_for_each(|warning| writeln!(f, "WARNING: {}.", warning.trim_end_matches('.')))?;
         write_list(f, "Failed checks:", &self.checks.failed)?;
         let passed = self.checks.passed.clone();
-        write_list(f, "Checked:", &if has_details { passed } else { shorten_to(passed, SUMMARY_LINES_MAX) })?;
-        write_list(f, "Not restored:", &self.lost)?;
-        write_list(f, "Previous files, to be deleted when you no longer need them:", &self.moved)?;
-        self.undo.iter().try_for_each(|undo| writeln!(f, "\nTo undo: {undo}."))?;
+        write_lines(f, "Checked:", &if has_details { passed } else { shorten_to(passed, SUMMARY_LINES_MAX) })?;
+        write_lines(f, "Not restored:", &self.lost)?;
+        write_lines(f, "Previous files, to be deleted when you no longer need them:", &self.moved)?;
+        self.undo.iter().try_for_each(|undo| writeln!(f, "To undo: {undo}."))?;
         if !self.ok {
             writeln!(
                 f,
@@ -176,6 +176,24 @@ impl fmt::Display for Step {
             Self::AwaitStore => f.write_str("check that etcd serves the restored data"),
             Self::Verify => f.write_str("count the rows, search, and check the backup if its agent was started"),
         }
+    }
+}
+
+/// The part of a recovery to which a step belongs.
+pub(super) fn describe_phase(step: &Step) -> &'static str {
+    match step {
+        Step::ArchiveRows => "archiving the current rows",
+        Step::Stop(_) => "stopping the services",
+        Step::AwaitEmptyQueue(_)
+        | Step::ClearQueue(_)
+        | Step::CopyShares { .. }
+        | Step::Heal
+        | Step::RestoreData
+        | Step::RestoreMember(_)
+        | Step::SaveSnapshot
+        | Step::AwaitOwnRestore => "restoring the data",
+        Step::Start(_) | Step::AwaitStore => "starting the services",
+        Step::Verify => "checking the result",
     }
 }
 
@@ -356,10 +374,15 @@ fn write_warnings(f: &mut fmt::Formatter<'_>, warnings: &[String]) -> fmt::Resul
     warnings.iter().try_for_each(|warning| writeln!(f, "WARNING: {}.\n", warning.trim_end_matches('.')))
 }
 
+/// Writes a titled list as a paragraph, or nothing if the list is empty.
 fn write_list(f: &mut fmt::Formatter<'_>, title: &str, lines: &[String]) -> fmt::Result {
+    write_lines(f, &format!("\n{title}"), lines)
+}
+
+fn write_lines(f: &mut fmt::Formatter<'_>, title: &str, lines: &[String]) -> fmt::Result {
     if lines.is_empty() {
         return Ok(());
     }
-    writeln!(f, "\n{title}")?;
+    writeln!(f, "{title}")?;
     lines.iter().try_for_each(|line| writeln!(f, "  {line}"))
 }

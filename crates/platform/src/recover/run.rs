@@ -126,9 +126,14 @@ impl Recovery<'_> {
         self.site.end_workers()?;
         self.stop_again(&journal)?;
 
+        let mut last_phase = None;
         loop {
             let step = journal.steps.get(journal.done).cloned().unwrap_or(Step::Verify);
-            self.announce(format!("step {} of {}: {step}", journal.done + 1, journal.steps.len()));
+            let phase = report::describe_phase(&step);
+            (self.progress)(ProgressLine::JournalStep {
+                step: format!("step {} of {}: {step}", journal.done + 1, journal.steps.len()),
+                phase: (last_phase.replace(phase) != Some(phase)).then(|| phase.to_owned()),
+            });
             match &step {
                 Step::ArchiveRows => self.archive_rows(&mut journal)?,
                 Step::Stop(part) => self.site.stop(*part)?,

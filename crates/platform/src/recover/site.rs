@@ -19,6 +19,13 @@ pub type Progress<'a> = &'a (dyn Fn(ProgressLine) + Sync);
 pub enum ProgressLine {
     /// It begins a step.
     Step(String),
+    /// It begins a step of a recovery's journal.
+    JournalStep {
+        /// The step with its number.
+        step: String,
+        /// What this step and the following ones do together. Only the first of these steps has it.
+        phase: Option<String>,
+    },
     /// It belongs to the present step.
     Detail(String),
     /// How far the workers of that step have come.

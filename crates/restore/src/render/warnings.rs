@@ -17,8 +17,8 @@ impl Finding for Warning {
     fn describe(&self, renderer: &Renderer) -> String {
         // Long because it is a table.
         match self {
-            Self::WentBeforeLoss(loss) => {
-                format!("etcd has lost its collections, so the last point in time before the loss is used: {loss}")
+            Self::WentBeforeLoss(_) => {
+                "etcd has lost its collections, so the last point in time before the loss is used".into()
             }
             Self::FollowsCleanUp(loss) => renderer.describe_clean_up(loss),
             Self::FollowsLoss { loss, is_partial } => renderer.describe_loss(loss, *is_partial),

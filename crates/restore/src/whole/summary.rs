@@ -15,7 +15,6 @@ use serde::Serialize;
 use super::plan::{ObjectsPlan, RestorePlan};
 use super::report::RestoreReport;
 use crate::limits::SUMMARY_COLLECTIONS_MAX;
-use crate::render::write_list;
 
 /// A restored collection.
 #[derive(Debug, Clone, Serialize)]
@@ -39,7 +38,6 @@ impl RestorePlan {
     /// The plan without its details.
     pub fn summary(&self) -> impl Display {
         fmt::from_fn(|f| {
-            write!(f, "{}", self.warnings)?;
             writeln!(f, "{}", self.headline())?;
             write_collections(f, &list_collections(self))?;
 
@@ -50,10 +48,23 @@ impl RestorePlan {
             writeln!(f)?;
             actions.iter().try_for_each(|action| writeln!(f, "  {action}"))?;
 
-            write!(f, "{}", self.not_restored)?;
-            self.explain_end_times(f)?;
-            write_list(f, "Notes:", &self.list_notes())
+            self.write_remarks(f)
         })
+    }
+
+    /// What is not restored. For a Milvus, these lines have times instead of revisions and timelines.
+    pub fn summarize_losses(&self) -> Vec<String> {
+        let all = self.not_restored.lines();
+        if self.milvus.is_empty() {
+            return all;
+        }
+        [self.steps.lost_in_short.clone(), keep_new(all, &self.steps.lost)].concat()
+    }
+
+    fn write_remarks(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let mut losses = self.summarize_losses();
+        losses.extend(self.describe_end_of_rows(&losses));
+        write_remarks(f, &self.warnings.lines(), ("Not restored:", &losses), &self.list_notes())
     }
 
     /// The collections that exist, the largest first.
@@ -87,15 +98,17 @@ impl RestorePlan {
         }
     }
 
-    /// The list of losses has the end of the metadata. That of the rows can be earlier or later.
-    fn explain_end_times(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let Some(rows) = &self.rows else { return Ok(()) };
+    /// `losses` has the end of the metadata. The end of the rows can be earlier or later.
+    fn describe_end_of_rows(&self, losses: &[String]) -> Option<String> {
+        let rows = self.rows.as_ref()?;
+        let until = rows.until_ms.to_string();
         let is_listed = self.not_restored.iter().any(|loss| matches!(loss, Loss::LaterWrites(_)));
-        if is_listed || !self.not_restored.iter().any(|loss| matches!(loss, Loss::OfCatalog(_))) {
-            return Ok(());
+        let is_same_end = !rows.is_end_open() && losses.first()?.starts_with(&format!("changes after {until}"));
+        if is_listed || is_same_end || !self.not_restored.iter().any(|loss| matches!(loss, Loss::OfCatalog(_))) {
+            return None;
         }
         let end = if rows.is_end_open() { "" } else { ": the restored rows end at that time" };
-        writeln!(f, "  {}{end}", describe_lost_writes(&rows.until_ms.to_string(), rows.is_end_open()))
+        Some(format!("{}{end}", describe_lost_writes(&until, rows.is_end_open())))
     }
 
     /// What was interrupted or is needed beside the restore, and the other important notes.
@@ -133,7 +146,6 @@ impl RestoreReport {
         fmt::from_fn(|f| {
             let revision = self.revision;
             let time = self.at_ms.to_readable();
-            write!(f, "{}", self.warnings)?;
             match self.shard {
                 Some(shard) => writeln!(f, "Shard {shard} of the objects of revision {revision} ({time}) is done.")?,
                 None if self.metadata.is_empty() => {
@@ -151,9 +163,7 @@ impl RestoreReport {
                 }
             }
 
-            write!(f, "{}", self.not_restored)?;
-            self.explain_end_times(f)?;
-            write_list(f, "Notes:", &self.list_notes())?;
+            self.write_remarks(f)?;
             self.write_steps(f)
         })
     }
@@ -161,14 +171,12 @@ impl RestoreReport {
     /// The same for a user who has just read the summary of the plan `shown`: only what is new.
     pub fn summary_after(&self, shown: &RestorePlan) -> impl Display {
         let warnings = keep_new(self.warnings.lines(), &shown.warnings.lines());
-        let losses = keep_new(self.not_restored.lines(), &shown.not_restored.lines());
+        let losses = keep_new(self.summarize_losses(), &shown.summarize_losses());
         let notes = keep_new(self.list_notes(), &shown.list_notes());
 
         fmt::from_fn(move |f| {
-            warnings.iter().try_for_each(|warning| writeln!(f, "WARNING: {warning}.\n"))?;
             writeln!(f, "Restored and verified: {}", self.describe_point())?;
-            write_list(f, "Also not restored:", &losses)?;
-            write_list(f, "Notes:", &notes)?;
+            write_remarks(f, &warnings, ("Also not restored:", &losses), &notes)?;
             self.write_steps(f)
         })
     }
@@ -211,6 +219,24 @@ pub(super) fn list_collections(plan: &RestorePlan) -> Vec<CollectionRows> {
     all
 }
 
+/// Writes the paragraph below the result. `losses` has a title and its lines.
+fn write_remarks(
+    f: &mut Formatter<'_>,
+    warnings: &[String],
+    (title, losses): (&str, &[String]),
+    notes: &[String],
+) -> fmt::Result {
+    if !(warnings.is_empty() && losses.is_empty() && notes.is_empty()) {
+        writeln!(f)?;
+    }
+    warnings.iter().try_for_each(|warning| writeln!(f, "WARNING: {warning}."))?;
+    if !losses.is_empty() {
+        writeln!(f, "{title}")?;
+    }
+    losses.iter().try_for_each(|loss| writeln!(f, "  {loss}"))?;
+    notes.iter().try_for_each(|note| writeln!(f, "Note: {note}"))
+}
+
 fn keep_new(mut all: Vec<String>, shown: &[String]) -> Vec<String> {
     all.retain(|one| !shown.contains(one));
     all
@@ -226,9 +252,6 @@ fn write_collections(f: &mut Formatter<'_>, all: &[CollectionRows]) -> fmt::Resu
     let count = |one: &CollectionRows| count_range(&one.count, grouped);
     let rows_width = shown.iter().map(|one| count(one).len()).max().unwrap_or(0);
 
-    if !shown.is_empty() {
-        writeln!(f)?;
-    }
     for one in shown {
         let unit = if *one.count.end() == 1 { "row" } else { "rows" };
         writeln!(f, "  {:name_width$}  {:>rows_width$} {unit}", title(one), count(one))?;

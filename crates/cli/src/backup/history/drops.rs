@@ -84,10 +84,7 @@ impl Drops {
 
     fn write_command(&self, entry: &HistoryEntry, event: &MilvusEvent, moment: &str) -> String {
         let collection = event.collection.as_deref().unwrap_or_default();
-        let name = match event.database.as_deref() {
-            None | Some("default") => shell_word(collection),
-            Some(database) => shell_word(format!("{database}.{collection}")),
-        };
+        let name = shell_word(super::qualify_name(event.database.as_deref(), collection));
 
         let mut command = format!("{} --collection {name}", command!("restore").on(&self.flags));
         if event.kind == Subject::Partition {

@@ -205,8 +205,7 @@ impl History {
 
     fn offer_undo(&self, run: &WriteRun, requests: &UnusualRequests) {
         let UnusualRequests { from_ms, to_ms, rows, min_rows, may_include_others, doubtful_rows } = *requests;
-        let database = run.database.iter().filter(|database| *database != "default");
-        let name = database.chain([&run.collection]).map(String::as_str).collect::<Vec<_>>().join(".");
+        let name = qualify_name(run.database.as_deref(), &run.collection);
         let write_time = |at_ms: UnixMillis| localize_times(&at_ms.to_rfc3339_millis());
         let [from, to] = [from_ms, to_ms].map(write_time);
         let mut command = command!("undo").on(&self.settings.flags(&self.identity));
@@ -375,6 +374,14 @@ fn describe_empty(query: &HistoryQuery, began_ms: Option<UnixMillis>) -> String 
          If you expected changes, check that the backup is running:\n  {}",
         command!("check")
     )
+}
+
+/// A collection's name as `--collection` takes it: with its database, unless that is the default one.
+fn qualify_name(database: Option<&str>, collection: &str) -> String {
+    match database {
+        None | Some("default") => collection.to_owned(),
+        Some(database) => format!("{database}.{collection}"),
+    }
 }
 
 #[cfg(test)]

@@ -85,8 +85,7 @@ impl Summary {
             (Action::Flushed, _) => "flushed",
             _ => return,
         };
-        let database = event.database.iter().filter(|database| *database != "default");
-        let name = database.chain(&event.collection).map(String::as_str).collect::<Vec<_>>().join(".");
+        let name = super::qualify_name(event.database.as_deref(), event.collection.as_deref().unwrap_or_default());
         *self.writes.entry(name).or_default().entry(effect).or_default() += event.rows.unwrap_or(0).unsigned_abs();
     }
 

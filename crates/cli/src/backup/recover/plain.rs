@@ -39,7 +39,7 @@ impl Recover {
         apply_queue_switch(&mut config, &archive, timeline).await;
         let archive = open_archive(&config, &archive.identities)?;
 
-        let progress = Progress::status(self.output);
+        let progress = Progress::status_if_slow(self.output);
         let shown = progress.reporter();
         shown.step("checking etcd, the bucket, the queue and the archive");
         // the restore shows its steps and warnings itself

@@ -11,7 +11,7 @@ use eyrie_platform::kubernetes::{CommandPod, Installation};
 use eyrie_platform::{Error, ErrorKind, Result};
 
 use self::plan::RelayedCommand;
-pub(super) use self::plan::add_flags;
+pub(super) use self::plan::{add_flags, find_verb};
 use super::init::KEY_FILE;
 use super::settings::identities;
 use super::{FAILED, OrExit, Output, REFUSED, print_error};

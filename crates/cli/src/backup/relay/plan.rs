@@ -171,7 +171,8 @@ pub(super) fn find_output(words: &[&str]) -> Output {
     if is_json { Output::Json } else { Output::Text }
 }
 
-fn find_verb<'a>(words: &[&'a str]) -> Option<&'a str> {
+/// The command among the words after `eyrie backup`.
+pub(in crate::backup) fn find_verb<'a>(words: &[&'a str]) -> Option<&'a str> {
     words.iter().copied().find(|word| !word.starts_with('-'))
 }
 
