@@ -55,9 +55,14 @@ impl Report {
 }
 
 impl Report {
-    /// The report without revisions, and with only the first of the checks that have passed.
-    pub fn summary(&self) -> impl fmt::Display {
-        fmt::from_fn(|f| self.write(f, false))
+    /// The report without revisions, and with only the first of the checks that have passed. It does not repeat the losses
+    /// and warnings of a plan that the user has just read.
+    pub fn summary(&self, shown: Option<&Journal>) -> impl fmt::Display + use<> {
+        let (lost, warnings) = shown.map(Journal::losses_and_warnings).unwrap_or_default();
+        let mut new = self.clone();
+        new.lost.retain(|loss| !lost.contains(loss));
+        new.warnings.retain(|warning| !warnings.contains(warning));
+        fmt::from_fn(move |f| new.write(f, false))
     }
 
     fn write(&self, f: &mut fmt::Formatter<'_>, has_details: bool) -> fmt::Result {
@@ -116,13 +121,16 @@ impl Journal {
             lines.extend(collections.into_iter().take(SUMMARY_LINES_MAX));
             lines.extend(has_more.then(|| "  and more collections, which -v lists".to_owned()));
             lines.iter().chain(&notes).try_for_each(|line| writeln!(f, "{line}"))?;
-            write_list(f, "Not restored:", &lost)?;
+            write_lines(f, "Not restored:", &lost)?;
 
             let is_notable = |step: &&Step| {
                 matches!(step, Step::Stop(_) | Step::AwaitEmptyQueue(_) | Step::ClearQueue(_) | Step::AwaitOwnRestore)
             };
             let notable: Vec<String> = self.steps.iter().filter(is_notable).map(ToString::to_string).collect();
-            write_list(f, "On the way, this command will:", &notable)
+            if notable.is_empty() {
+                return Ok(());
+            }
+            writeln!(f, "On the way, this command will {}. It then starts the services again.", notable.join(", "))
         })
     }
 

@@ -24,6 +24,8 @@ pub(super) struct Drops {
     /// The first revision that the archive has of each timeline.
     pub(super) oldest: BTreeMap<TimelineId, Revision>,
     pub(super) newest: VecDeque<HistoryEntry>,
+    /// Whether a collection has received the name of the newest drop since.
+    pub(super) is_name_reused: bool,
 }
 
 impl Drops {
@@ -33,6 +35,16 @@ impl Drops {
         if entry.what.in_milvus().is_some_and(is_loss) && self.has_state_before(&entry) {
             self.newest.push_front(entry);
             self.newest.truncate(DROPS_SHOWN_MAX);
+            self.is_name_reused = false;
+        } else if let Some((event, dropped)) =
+            entry.what.in_milvus().zip(self.newest.front().and_then(|drop| drop.what.in_milvus()))
+        {
+            let gets_name =
+                event.kind == Subject::Collection && (event.action == Action::Created || event.renamed_from.is_some());
+            let is_same_name =
+                (&event.root, &event.database, &event.name) == (&dropped.root, &dropped.database, &dropped.name);
+            self.is_name_reused |=
+                gets_name && is_same_name && (dropped.kind, dropped.action) == (Subject::Collection, Action::Dropped);
         }
     }
 
@@ -53,7 +65,15 @@ impl Drops {
 
         // writes may have gone on between a release, at which `before` ends, and the drop
         let moment = if self.has_row_log && is_last { "before-drop".to_owned() } else { before.to_string() };
-        eprintln!("\nTo undo the last {change} in the running Milvus:\n  {}", self.write_command(last, event, &moment));
+        let command = self.write_command(last, event, &moment);
+        if self.is_name_reused {
+            let name = shell_word(format!("{}_dropped", event.name));
+            eprintln!(
+                "\nThe last dropped collection was restored or created again. To restore it beside that one:\n  {command} --as {name}"
+            );
+        } else {
+            eprintln!("\nTo undo the last {change} in the running Milvus:\n  {command}");
+        }
         if event.action == Action::Truncated {
             eprintln!("The current collection, with the rows written since the truncate, is kept under another name.");
         }

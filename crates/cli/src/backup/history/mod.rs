@@ -115,6 +115,7 @@ impl History {
                 names_roots,
                 has_row_log: catalog.timelines().any(|line| !line.rows.is_empty()),
                 newest: Default::default(),
+                is_name_reused: false,
                 oldest: catalog
                     .timelines()
                     .filter_map(|line| Some((line.id, line.fulls.values().map(|full| full.taken.revision).min()?)))

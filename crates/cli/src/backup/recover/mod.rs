@@ -238,7 +238,11 @@ impl Recover {
         let report = executed.map_err(|error| error.safe(safe).or_advise(again)).or_fail(self.output)?;
 
         recovery.release_point(&journal);
-        let text = if is_verbose() { report.to_string() } else { report.summary().to_string() };
+        let text = if is_verbose() {
+            report.to_string()
+        } else {
+            report.summary(Some(&journal).filter(|_| !self.yes)).to_string()
+        };
         self.output.print(&json!({"event": "done", "done": report}), &format!("\n{text}"));
         recovery.site.delete_journal().map_err(|error| error.or_advise(again)).or_fail(self.output)?;
         Ok(if report.ok { DONE } else { FAILED })

@@ -23,6 +23,9 @@ impl Recover {
     /// An error means that this command has changed nothing.
     pub(super) async fn recover_plain(&self) -> Result<i32> {
         let options = self.options()?;
+        if self.settings.archive_flags().next().is_none() && self.settings.config_file().is_none() {
+            self.refuse_beside_project("ADDRESS")?;
+        }
         let config = self.settings.config()?;
         let keys = or_found(identities(&self.identity)?, &config);
         recovery::check_secrets(&config, &keys, self.at.is_some()).await?;
@@ -32,8 +35,9 @@ impl Recover {
         if self.dry_run && config.milvus.is_none() {
             self.print_needed_programs(&archive, timeline).await;
         }
-        if config.milvus.is_none() && self.data_dir.is_none() {
-            self.refuse_beside_project()?;
+        let named = self.settings.archive_flags().find(|(flag, _)| *flag == "--archive");
+        if let Some((_, address)) = named.filter(|_| config.milvus.is_none()) {
+            self.refuse_beside_project(&address)?;
         }
         let mut config = recovery::complete_config(config, &archive, timeline, &|title| self.ask_secret(title)).await?;
         apply_queue_switch(&mut config, &archive, timeline).await;
@@ -59,12 +63,12 @@ impl Recover {
     }
 
     /// Containers mount none of the paths to which this recovery would write.
-    fn refuse_beside_project(&self) -> Result<()> {
+    fn refuse_beside_project(&self, archive: &str) -> Result<()> {
         let runs_milvus =
             |file: &&str| std::fs::read_to_string(file).is_ok_and(|text| text.contains("milvusdb/milvus"));
-        let Some(file) = COMPOSE_FILES.into_iter().find(runs_milvus) else { return Ok(()) };
-        let archive = self.settings.archive_flags().find(|(flag, _)| *flag == "--archive");
-        let Some((_, archive)) = archive else { return Ok(()) };
+        let Some(file) = COMPOSE_FILES.into_iter().find(runs_milvus).filter(|_| self.data_dir.is_none()) else {
+            return Ok(());
+        };
 
         let cause = format!("{file} runs Milvus in containers, and these have no backup agent yet");
         Err(invalid(cause).advise(format!(
