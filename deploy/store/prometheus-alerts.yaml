@@ -1,4 +1,4 @@
-# For Eyrie and for upstream etcd: both have these metrics. The scrape job's name must contain `eyrie` or `etcd`.
+# For Eyrie and for upstream etcd: both have these metrics, except those named `eyrie_`. The scrape job's name must contain `eyrie` or `etcd`.
 # `eyrie doctor` shows what is wrong and what to run.
 groups:
   - name: eyrie-store
@@ -46,11 +46,30 @@ groups:
           summary: "{{ $value | humanizePercentage }} of the quota is used"
           description: At 100 % writes are refused. Compact (`etcdctl compact`), `etcdctl defrag`, then `etcdctl alarm disarm`.
       - alert: EyrieStoreRefusesWrites
-        expr: sum by (job, instance) (increase(grpc_server_handled_total{grpc_code="ResourceExhausted"}[5m])) > 0
+        expr: |
+          sum by (job, instance) (increase(grpc_server_handled_total{grpc_code="ResourceExhausted"}[5m])) > 0
+            or sum by (job, instance) (eyrie_refuses_writes) > 0
+            or sum by (job, instance) (etcd_debugging_server_alarms) > 0
         labels: {severity: critical}
         annotations:
-          summary: "The member {{ $labels.instance }} refuses writes: quota, disk or request limit"
-          description: "`eyrie doctor --cluster` shows which alarm is active and what to run."
+          summary: "The member {{ $labels.instance }} refuses writes: an alarm, a limit, its disk, or another store"
+          description: "`eyrie doctor --cluster` shows the reason and what to run."
+      - alert: EyrieStoreCallsFail
+        expr: |
+          sum by (job, instance) (rate(grpc_server_handled_total{grpc_method=~"Put|Txn|DeleteRange", grpc_code=~"Unknown|FailedPrecondition|Internal|Unavailable|DataLoss|DeadlineExceeded"}[5m]))
+            / sum by (job, instance) (rate(grpc_server_handled_total{grpc_method=~"Put|Txn|DeleteRange"}[5m])) > 0.05
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the writes to {{ $labels.instance }} fail or time out"
+          description: "`eyrie doctor --cluster` shows the reason and what to run."
+      - alert: EyrieStoreSharesAddress
+        expr: eyrie_other_store > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Another store at {{ $labels.peer_url }} shares an address with {{ $labels.instance }}: clients may reach either"
+          description: Find out which store has your data, and stop the other one (docs/clusters.md).
       - alert: EyrieStoreSlowSync
         expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket[5m])) > 0.1
         for: 10m

@@ -3,6 +3,7 @@
 mod demo;
 mod durability;
 mod encryption;
+mod external_log;
 mod installation;
 mod restore;
 mod retention;

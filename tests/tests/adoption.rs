@@ -187,6 +187,27 @@ fn an_adoption_never_yields_an_empty_or_a_lone_store() -> Result<()> {
 }
 
 #[test]
+fn the_last_member_of_a_cluster_whose_others_have_left_is_adopted() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let mut cluster = Cluster::start(&Program::upstream()?, dir.path(), 3, &["--strict-reconfig-check=false"])?;
+    cluster.etcdctl_ok(0, &["put", "a", "1"])?;
+    cluster.move_leader_to(0)?;
+    for member in [2, 1] {
+        let id = format!("{:x}", cluster.id(member)?);
+        retry(LIMIT, || cluster.etcdctl_ok(0, &["member", "remove", &id]))?;
+    }
+    cluster.members.iter_mut().try_for_each(Store::kill9)?;
+    let last = cluster.members[0].setup.clone();
+    shorten_log(&last.data)?;
+
+    // a copy of its directory would become a second store
+    let copy = Setup { data: last.data.clone(), ..adopting(&cluster.members[1].setup)? };
+    ensure!(copy.run_to_end(LIMIT)?.1.contains("only member of its cluster"));
+    ensure!(adopting(&last)?.start()?.caller()?.get("a")?.is_some());
+    Ok(())
+}
+
+#[test]
 fn the_directory_of_another_member_is_refused_as_such() -> Result<()> {
     for has_members_in_database in [true, false] {
         let dir = tempfile::tempdir()?;

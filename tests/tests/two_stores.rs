@@ -17,6 +17,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 fn old_volumes_do_not_serve_beside_a_restored_store_also_after_its_restart() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let mut cluster = Cluster::start(&Program::under_test()?, dir.path(), 3, &[])?;
+    cluster.etcdctl_ok(0, &["put", "collection", "1"])?;
     let snapshot = save(&cluster.members[0], dir.path())?;
     cluster.etcdctl_ok(0, &["put", "only", "in the old store"])?;
     cluster.members.iter_mut().try_for_each(|member| member.stop().map(drop))?;
@@ -56,6 +57,7 @@ fn old_volumes_do_not_serve_beside_a_restored_store_also_after_its_restart() -> 
 fn old_volumes_that_start_first_after_a_power_cut_yield_to_the_restored_store() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let mut cluster = Cluster::start(&Program::under_test()?, dir.path(), 3, &[])?;
+    cluster.etcdctl_ok(0, &["put", "collection", "1"])?;
     let snapshot = save(&cluster.members[0], dir.path())?;
     cluster.members.iter_mut().try_for_each(|member| member.stop().map(drop))?;
 
@@ -65,17 +67,10 @@ fn old_volumes_that_start_first_after_a_power_cut_yield_to_the_restored_store() 
     let mut restored = alone.start()?;
     let old = &mut cluster.members[1..];
 
-    // only one of them meets the restored store
-    old[0].spawn_again()?;
-    let peers = old[0].setup.data.join("peers");
-    retry(LIMIT, || std::fs::read_to_string(&peers)?.contains("\"rival\"").then_some(()).context("no rival"))?;
-
-    restored.kill9()?;
-    old[0].kill9()?;
+    restored.caller()?.put("later", b"1")?;
+    restored.stop()?;
     old.iter_mut().try_for_each(Store::spawn_again)?;
     old.iter().try_for_each(|member| retry(LIMIT, || member.caller()?.put("a", b"1")))?;
-    // a member that is still starting would hold back for any store that it meets
-    std::thread::sleep(Duration::from_secs(2));
 
     restored.spawn_again()?;
     retry(LIMIT, || {
@@ -155,6 +150,7 @@ fn a_restored_store_does_not_serve_at_the_address_of_a_member_of_a_running_one()
     let dir = tempfile::tempdir()?;
     for (name, program) in [("eyrie", Program::under_test()?), ("etcd", Program::upstream()?)] {
         let mut cluster = Cluster::start(&program, &dir.path().join(name), 3, &[])?;
+        cluster.etcdctl_ok(0, &["put", "collection", "1"])?;
         let snapshot = save(&cluster.members[0], &dir.path().join(name))?;
         cluster.members[0].stop()?;
 
@@ -173,7 +169,7 @@ fn a_restored_store_does_not_serve_at_the_address_of_a_member_of_a_running_one()
 }
 
 #[test]
-fn an_etcd_is_a_rival_only_at_the_address_of_a_present_member() -> Result<()> {
+fn an_empty_store_yields_to_an_etcd_only_at_the_address_of_a_present_member() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let etcd = Cluster::start(&Program::upstream()?, &dir.path().join("etcd"), 1, &[])?;
     let url = &etcd.members[0].setup.peer_url;
@@ -224,6 +220,7 @@ fn forgotten_etcds_with_a_quorum_do_not_stop_their_successor_at_its_restart() ->
     let initial_cluster = format!("m0={}", first.peer_url);
     let mut own =
         Setup { data: dir.path().join("own"), initial_cluster, program: Program::under_test()?, ..first }.start()?;
+    own.caller()?.put("collection", b"1")?;
     own.stop()?;
     etcd.members[1..].iter_mut().try_for_each(Store::spawn_again)?;
     retry(LIMIT, || etcd.members[1].caller()?.put("a", b"1"))?;
@@ -234,34 +231,88 @@ fn forgotten_etcds_with_a_quorum_do_not_stop_their_successor_at_its_restart() ->
 }
 
 #[test]
-fn old_volumes_that_start_during_the_restart_of_a_restored_member_stop_serving() -> Result<()> {
+fn a_member_that_has_founded_an_empty_store_stays_blocked_although_it_restarts_first() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let mut restored = Cluster::start(&Program::under_test()?, &dir.path().join("restored"), 3, &[])?;
-    let mut old = Cluster::start(&Program::under_test()?, &dir.path().join("old"), 3, &[])?;
-    let (id, shared_url) = (format!("{:x}", old.id(0)?), restored.members[0].setup.peer_url.clone());
-    old.members[0].stop()?;
-    restored.members[0].stop()?;
-    retry(LIMIT, || old.etcdctl_ok(1, &["member", "update", &id, "--peer-urls", &shared_url]))?;
+    let mut cluster = Cluster::start(&Program::under_test()?, dir.path(), 3, &[])?;
+    cluster.etcdctl_ok(0, &["put", "collection", "1"])?;
+    cluster.members[2].kill9()?;
+    let lost = cluster.members[2].setup.clone();
+    let alone = Setup { data: dir.path().join("empty"), initial_cluster: format!("m2={}", lost.peer_url), ..lost };
+    let mut empty = alone.spawn()?;
+    retry(LIMIT, || {
+        std::fs::read_to_string(alone.data.join("peers"))?.contains("yields_to").then_some(()).context("no rival")
+    })?;
 
-    old.members[1..].iter_mut().try_for_each(|member| member.stop().map(drop))?;
-    old.members[1..].iter_mut().try_for_each(Store::spawn_again)?;
-    retry(LIMIT, || old.members[1].caller()?.put("a", b"1"))?;
+    cluster.members[..2].iter_mut().try_for_each(Store::kill9)?;
+    empty.kill9()?;
+    empty.spawn_again()?;
+    retry(LIMIT, || empty.caller()?.status())?;
+    ensure!(empty.caller()?.get("collection").is_err());
 
-    restored.members[0].restart()?;
-    old.members[1].wait_for_log("another store runs at an address of this cluster", LIMIT)?;
-    retry(LIMIT, || restored.members[0].caller()?.put("a", b"1"))
+    cluster.members[..2].iter_mut().try_for_each(Store::spawn_again)?;
+    cluster.members[..2].iter().try_for_each(|member| retry(LIMIT, || member.caller()?.put("a", b"1")))?;
+    ensure!(empty.caller()?.get("collection").is_err());
+    Ok(())
+}
+
+#[test]
+fn a_store_that_was_restored_from_other_data_stops_no_member_and_is_reported() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let program = Program::under_test()?;
+    let mut cluster = Cluster::start(&program, &dir.path().join("own"), 3, &[])?;
+    cluster.etcdctl_ok(0, &["put", "collection", "1"])?;
+    cluster.members.iter_mut().try_for_each(|member| member.stop().map(drop))?;
+    let unrelated = Cluster::start(&program, &dir.path().join("unrelated"), 1, &[])?;
+    unrelated.etcdctl_ok(0, &["put", "other", "1"])?;
+    let snapshot = save(&unrelated.members[0], dir.path())?;
+
+    let first = cluster.members[0].setup.clone();
+    let alone = Setup { data: dir.path().join("restored"), initial_cluster: format!("m0={}", first.peer_url), ..first };
+    alone.restore(snapshot.as_ref())?;
+    let _restored = alone.start()?;
+    cluster.members[1..].iter_mut().try_for_each(Store::spawn_again)?;
+    for member in &cluster.members[1..] {
+        member.wait_for_log("a member of another store shares an address", LIMIT)?;
+        retry(LIMIT, || member.caller()?.put("a", b"1"))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn old_members_stop_for_a_member_that_has_continued_alone() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let mut cluster = Cluster::start(&Program::under_test()?, dir.path(), 3, &[])?;
+    cluster.etcdctl_ok(0, &["put", "collection", "1"])?;
+    cluster.members.iter_mut().try_for_each(|member| member.stop().map(drop))?;
+
+    let alone = cluster.members[0].setup.clone().flags(&["--force-new-cluster"]).start()?;
+    cluster.members[1..].iter_mut().try_for_each(Store::spawn_again)?;
+    for member in &mut cluster.members[1..] {
+        retry(LIMIT, || {
+            let is_blocked = member.log_tail(usize::MAX).contains("restored to replace this cluster");
+            (is_blocked || !member.is_running()).then_some(()).context("it serves")
+        })?;
+    }
+    alone.caller()?.put("a", b"1")
 }
 
 #[test]
 fn a_leader_that_holds_back_still_lets_leases_expire() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let program = Program::under_test()?;
-    let mut cluster = Cluster::start(&program, &dir.path().join("own"), 3, &[])?;
-    let other = Cluster::start(&Program::upstream()?, &dir.path().join("other"), 1, &[])?;
-    let add = ["member", "add", "stale", "--learner", "--peer-urls", &other.members[0].setup.peer_url];
-    retry(LIMIT, || cluster.etcdctl_ok(0, &add))?;
-    cluster.members[0].stop()?;
-    cluster.members[0].spawn_again()?;
+    let mut old = Cluster::start(&program, &dir.path().join("old"), 3, &[])?;
+    old.etcdctl_ok(0, &["put", "collection", "1"])?;
+    old.members[0].stop()?;
+
+    // only the first member of the new cluster has an address of the old one
+    let mut setups = Cluster::setups(&program, &dir.path().join("own"), 3, &[])?;
+    let (free_url, taken) = (setups[0].peer_url.clone(), &old.members[0].setup);
+    (setups[0].peer_url, setups[0].peer_port) = (taken.peer_url.clone(), taken.peer_port);
+    setups
+        .iter_mut()
+        .for_each(|setup| setup.initial_cluster = setup.initial_cluster.replace(&free_url, &taken.peer_url));
+    let mut cluster = Cluster::of(&program, &setups[1..])?;
+    cluster.members.insert(0, setups[0].spawn()?);
     cluster.members[0].wait_for_log("another store runs at an address of this cluster", LIMIT)?;
     let id = format!("{:x}", cluster.id(0)?);
     retry(LIMIT, || {

@@ -1,26 +1,80 @@
-//! When another store keeps a member from serving: clients of one name would get either data by chance.
+//! When another store keeps a member from serving: clients of one name would get the data of either store by chance.
 //!
-//! Of two stores, the one that starts later holds back, for as long as the other one has a quorum. That outlasts a restart of both.
+//! The data wins. A member with data and a quorum stops only for a store that was restored to replace its cluster. A store
+//! that is empty, or has just been created at an address of a running store, yields. In every other case, both stores
+//! serve, and raise an alarm.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use eyrie_state::ClusterId;
+use eyrie_state::{ClusterId, MemberId};
 
-/// How long after its start a single member heeds callers. Members call their peers twice a second.
-const CALLERS_COUNT_FOR: Duration = Duration::from_secs(10);
+/// How long a store counts as new after its first start. Members call their peers twice a second.
+const NEW_FOR: Duration = Duration::from_secs(10);
+/// The age that is assumed for the quorum of an etcd, which does not tell it. An etcd calls its peers several times a second.
+const ETCD_QUORUM_AGE: Duration = Duration::from_secs(3);
+/// A quorum continues through a pause of this length, such as an election.
+const QUORUM_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// How long a rival must be absent at least: longer than its restart and an election.
 const RELEASE_AFTER_MIN: Duration = Duration::from_secs(6);
-/// How long it must be absent at most: longer than a reboot of its machine.
+/// The same after a restart of this member: the rival may be restarting too.
+const RELEASE_AFTER_RESTART: Duration = Duration::from_secs(30);
+/// How long a rival must be absent at most: longer than a reboot of its machine.
 const RELEASE_AFTER_MAX: Duration = Duration::from_secs(600);
-/// Between the two, it must be absent for this fraction of the time for which it has been a rival.
+/// Between the two limits, a rival must be absent for this fraction of the time for which it has blocked this member.
 const RELEASE_DIVISOR: u32 = 10;
-/// How long a known rival counts while it holds back itself: longer than it waits for this member to stop serving.
-const RETURN_TAKES_MAX: Duration = Duration::from_secs(30);
-/// How long a member holds back before it stores its rival: longer than a rival takes to notice that it has to yield itself.
-const REMEMBER_AFTER: Duration = Duration::from_secs(10);
-/// How long a member serves before it deletes the stored rival.
-const FORGET_AFTER: Duration = Duration::from_secs(600);
+/// How long a late member serves before it stops yielding to the store that was there first.
+const SETTLED_AFTER: Duration = Duration::from_secs(600);
+
+/// How a member's data directory came to be.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Origin {
+    /// When it was created or restored, in milliseconds since 1970; 0 if that is not known.
+    pub created_ms: u64,
+    /// Whether it began without data.
+    pub began_empty: bool,
+    /// The members of the cluster from whose data it was restored.
+    pub replaces: Vec<MemberId>,
+}
+
+/// Whether a store was created at an address of a running store. A member keeps this on disk.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Arrival {
+    /// It was not.
+    #[default]
+    Alone,
+    /// It was, and yields to that store.
+    Late(ClusterId),
+    /// It was, but has served for long since. It yields no longer, and replaces no store.
+    Settled,
+}
+
+/// What a member sees of its own store.
+#[derive(Debug, Clone, Default)]
+pub struct OwnStore {
+    /// Whether it knows a leader.
+    pub has_leader: bool,
+    /// Whether it has applied its whole log, and no key was ever written.
+    pub is_empty: bool,
+    /// The members of its cluster.
+    pub members: Vec<MemberId>,
+}
+
+/// What a member tells other stores about its own.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Credentials {
+    /// How long it has had a quorum; `None` without one.
+    pub quorum_age: Option<Duration>,
+    /// The time since its first start, while that is recent.
+    pub new_for: Option<Duration>,
+    /// Whether no key was ever written.
+    pub is_empty: bool,
+    /// The store to which it yields, because that one was there first.
+    pub yields_to: Option<ClusterId>,
+    /// As in [`Origin`].
+    pub created_ms: u64,
+    /// As in [`Origin`]; empty for a store that came late.
+    pub replaces: Vec<MemberId>,
+}
 
 /// A member of another cluster, or of another founding of this one.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,300 +85,166 @@ pub struct OtherStore {
     pub cluster: ClusterId,
     /// How it was found.
     pub contact: Contact,
-    /// Whether it serves.
-    pub availability: Availability,
-    /// How long its cluster has run without holding back. Zero for etcd and earlier releases, which do not tell.
-    pub unopposed_for: Duration,
-    /// Whether it is an etcd, which never holds back.
-    pub is_etcd: bool,
-    /// Whether it has stored this cluster as its rival.
-    pub yields: bool,
+    /// What it says about its store.
+    pub credentials: Credentials,
 }
 
 /// How another store shares an address with this cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Contact {
-    /// It answers at the address of a present member.
+    /// It responds at the address of a member of this cluster.
     AtMemberAddress,
-    /// It takes this member, the only one of its cluster, for one of its own.
-    CallsSingleMember,
-    /// It takes this member, which has peers, for one of its own.
-    CallsCluster,
+    /// It takes this member for one of its own.
+    Calls,
 }
 
-/// Whether another store serves.
+/// Why a member does not serve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Availability {
-    /// It has no quorum.
-    NoQuorum,
-    /// It has a quorum, but is starting or has a rival itself.
-    HoldsBack,
-    /// It serves.
-    Serves,
+pub enum Reason {
+    /// The other store was restored to replace this one.
+    Replaced,
+    /// The other store has data, and this one has none.
+    Empty,
+    /// This store was created at an address of the other store, while that one was running.
+    Late,
+    /// The same for a single member that began empty. It never serves again: Milvus would delete its objects.
+    LateAndEmpty,
 }
 
-/// Decides whether this member holds back. Times are relative to any fixed point.
-#[derive(Debug, Default)]
+/// The store that blocks a member.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Block {
+    /// Its cluster ID.
+    pub cluster: ClusterId,
+    /// Its peer URL; `None` until it has responded in this run.
+    pub url: Option<String>,
+    /// Why it wins.
+    pub reason: Reason,
+    since: Duration,
+    /// When the block ends, unless the store is found again.
+    until: Duration,
+}
+
+/// Decides whether a member serves. Times count from the member's start.
+#[derive(Debug)]
 pub struct RivalGuard {
-    has_run_before: bool,
-    started_at: Option<Duration>,
-    /// The peer URLs at which the start found no member of this cluster.
-    vacant_urls: BTreeSet<String>,
-    /// Clusters that have been rivals. They count again whenever they return.
-    known: BTreeSet<ClusterId>,
-    rival: Option<OtherStore>,
-    /// Since when this member holds back.
-    held_since: Option<Duration>,
-    absent_since: Option<Duration>,
-    /// Since when a known rival holds back itself.
-    rival_held_since: Option<Duration>,
-    remembered: Option<ClusterId>,
-    /// Since when this member does not hold back.
-    serving_since: Option<Duration>,
+    origin: Origin,
+    is_first_start: bool,
+    arrival: Arrival,
+    /// When the present quorum began, and when it was last seen.
+    quorum: Option<(Duration, Duration)>,
+    block: Option<Block>,
+    released_at: Duration,
+}
+
+impl Credentials {
+    /// Those of an etcd, which is assumed to have data.
+    pub fn of_etcd(has_quorum: bool) -> Self {
+        Self { quorum_age: has_quorum.then_some(ETCD_QUORUM_AGE), ..Self::default() }
+    }
+
+    /// Whether this store had its first start while `other` was running.
+    fn came_after(&self, other: &Self) -> bool {
+        self.new_for.zip(other.quorum_age).is_some_and(|(new_for, quorum_age)| new_for < quorum_age)
+    }
 }
 
 impl RivalGuard {
-    /// The guard of a member that has, or has not, been started on its data before. `remembered` is from its last run.
-    pub fn new(has_run_before: bool, remembered: Option<ClusterId>) -> Self {
-        Self { has_run_before, known: remembered.into_iter().collect(), remembered, ..Self::default() }
-    }
-
-    /// The cluster to which this member must yield after a restart too, whichever of the two starts first.
-    pub fn remembered(&self) -> Option<ClusterId> {
-        self.remembered
-    }
-
-    /// Takes over the rival that another member of this cluster has stored.
-    pub fn learn_of(&mut self, rival: ClusterId) {
-        self.known.insert(rival);
-    }
-
-    /// Takes the result of one check. Returns the store for which this member holds back now.
-    pub fn update(&mut self, stores: &[OtherStore], now: Duration) -> Option<&OtherStore> {
-        let is_held = |store: &OtherStore| store.availability == Availability::HoldsBack;
-        let has_held_rival = stores.iter().any(|store| is_held(store) && self.known.contains(&store.cluster));
-        self.rival_held_since = has_held_rival.then(|| self.rival_held_since.unwrap_or(now));
-
-        let rivals: Vec<&OtherStore> = stores.iter().filter(|store| self.is_rival(store, now)).collect();
-        self.known.extend(rivals.iter().map(|rival| rival.cluster));
-
-        if let Some(&rival) = rivals.first() {
-            self.rival = Some(rival.clone());
-            self.held_since.get_or_insert(now);
-            self.absent_since = None;
-        } else if let Some(held_since) = self.held_since {
-            let absent_since = *self.absent_since.get_or_insert(now);
-            let wait =
-                (absent_since.saturating_sub(held_since) / RELEASE_DIVISOR).clamp(RELEASE_AFTER_MIN, RELEASE_AFTER_MAX);
-            if now >= absent_since + wait {
-                (self.rival, self.held_since) = (None, None);
-            }
+    /// The guard of a member at its start. `is_first_start`: no member of its cluster has served yet.
+    pub fn new(origin: Origin, is_first_start: bool, arrival: Arrival, own: &OwnStore) -> Self {
+        let mut guard =
+            Self { origin, is_first_start, arrival, quorum: None, block: None, released_at: Duration::ZERO };
+        if let Arrival::Late(cluster) = arrival {
+            let reason = guard.explain_lateness(own);
+            guard.block =
+                Some(Block { cluster, url: None, reason, since: Duration::ZERO, until: RELEASE_AFTER_RESTART });
         }
-
-        self.update_remembered(rivals.first().copied(), now);
-        self.rival.as_ref()
+        guard
     }
 
-    /// Ends the start: a store that comes later has to hold back itself.
-    pub fn finish_start(&mut self, vacant_urls: BTreeSet<String>, now: Duration) {
-        self.vacant_urls = vacant_urls;
-        self.started_at = Some(now);
+    /// Why the member does not serve now.
+    pub fn block(&self) -> Option<&Block> {
+        self.block.as_ref()
+    }
+
+    /// What the member must keep on disk.
+    pub fn arrival(&self) -> Arrival {
+        self.arrival
     }
 
     /// Whether a rival is likely enough for frequent checks.
     pub fn is_active(&self, now: Duration) -> bool {
-        self.has_just_started(now) || !self.known.is_empty()
+        now < NEW_FOR || self.block.is_some() || !self.released_at.is_zero()
     }
 
-    fn update_remembered(&mut self, present: Option<&OtherStore>, now: Duration) {
-        let Some(held_since) = self.held_since else {
-            if now >= *self.serving_since.get_or_insert(now) + FORGET_AFTER {
-                self.remembered = None;
-            }
-            return;
-        };
-
-        self.serving_since = None;
-        // an etcd that only calls may be one that this member has replaced
-        if let Some(rival) = present
-            && !(rival.is_etcd && rival.contact == Contact::CallsSingleMember)
-            && rival.availability == Availability::Serves
-            && !rival.yields
-            && now >= held_since + REMEMBER_AFTER
-        {
-            self.remembered = Some(rival.cluster);
+    /// Notes whether the member has a quorum, and returns what it tells other stores.
+    pub fn observe(&mut self, own: &OwnStore, now: Duration) -> Credentials {
+        if own.has_leader {
+            let continued = self.quorum.filter(|(_, seen_at)| now <= *seen_at + QUORUM_PAUSE_MAX);
+            self.quorum = Some((continued.map_or(now, |(since, _)| since), now));
+        }
+        Credentials {
+            quorum_age: self.quorum.filter(|_| own.has_leader).map(|(since, _)| now.saturating_sub(since)),
+            new_for: (self.is_first_start && now < NEW_FOR).then_some(now),
+            is_empty: own.is_empty,
+            yields_to: if let Arrival::Late(cluster) = self.arrival { Some(cluster) } else { None },
+            created_ms: self.origin.created_ms,
+            replaces: if self.arrival == Arrival::Alone { self.origin.replaces.clone() } else { Vec::new() },
         }
     }
 
-    fn is_rival(&self, store: &OtherStore, now: Duration) -> bool {
-        let is_known = self.known.contains(&store.cluster);
-        match (store.contact, store.availability) {
-            (Contact::AtMemberAddress, Availability::Serves) => is_known || self.came_first(store, now),
-            // A restored store that restarts must not lose its place to the old volumes that have waited for it.
-            (Contact::AtMemberAddress, Availability::HoldsBack) => {
-                is_known && !store.yields && self.rival_held_since.is_some_and(|since| now < since + RETURN_TAKES_MAX)
+    /// Takes the result of one check. `credentials` are this member's, from the beginning of that check.
+    pub fn update(&mut self, own: &OwnStore, credentials: &Credentials, stores: &[OtherStore], now: Duration) {
+        let is_final = self.block.as_ref().is_some_and(|block| block.reason == Reason::LateAndEmpty);
+        let rival = stores.iter().find_map(|store| Some((store, self.judge(own, credentials, store)?)));
+
+        if let Some((store, reason)) = rival {
+            let reason = if is_final { Reason::LateAndEmpty } else { reason };
+            if matches!(reason, Reason::Late | Reason::LateAndEmpty) {
+                self.arrival = Arrival::Late(store.cluster);
             }
-            // Forgotten etcds must not stop the store that has replaced them, once that has served or was restarted.
-            (Contact::CallsSingleMember, Availability::Serves) if store.is_etcd => {
-                is_known && self.held_since.is_some() || self.has_just_started(now) && !self.has_run_before
-            }
-            (Contact::CallsSingleMember, Availability::Serves) => is_known || self.has_just_started(now),
-            (Contact::CallsSingleMember | Contact::CallsCluster, _) | (_, Availability::NoQuorum) => false,
+            let since = self.block.as_ref().map_or(now, |block| block.since);
+            let wait = (now.saturating_sub(since) / RELEASE_DIVISOR).clamp(RELEASE_AFTER_MIN, RELEASE_AFTER_MAX);
+            let url = Some(store.url.clone());
+            self.block = Some(Block { cluster: store.cluster, url, reason, since, until: now + wait });
+        } else if !is_final && self.block.take_if(|block| now >= block.until).is_some() {
+            self.released_at = now;
+        }
+
+        if self.block.is_none() && self.arrival != Arrival::Alone && now >= self.released_at + SETTLED_AFTER {
+            self.arrival = Arrival::Settled;
         }
     }
 
-    /// Whether the store ran during this member's start, even if it was unreachable or electing a leader then.
-    fn came_first(&self, store: &OtherStore, now: Duration) -> bool {
-        let Some(started_at) = self.started_at else { return true };
-        self.vacant_urls.contains(&store.url) && started_at + store.unopposed_for > now
+    /// Why this member must yield to `store`, if it must.
+    fn judge(&self, own: &OwnStore, credentials: &Credentials, store: &OtherStore) -> Option<Reason> {
+        let other = &store.credentials;
+        if other.is_empty || other.yields_to.is_some() {
+            return None;
+        }
+        // a cluster that has lost a member to this one loses its quorum with the restart of any other member
+        let was_there_first = self.arrival == Arrival::Late(store.cluster);
+        if was_there_first && (other.quorum_age.is_some() || self.block.is_some()) {
+            return Some(self.explain_lateness(own));
+        }
+        other.quorum_age?;
+
+        if store.contact == Contact::Calls && (own.is_empty || credentials.came_after(other)) {
+            return Some(self.explain_lateness(own));
+        }
+        if own.is_empty {
+            return Some(Reason::Empty);
+        }
+        let is_successor =
+            other.created_ms > self.origin.created_ms && own.members.iter().any(|id| other.replaces.contains(id));
+        let has_taken_address = store.contact == Contact::AtMemberAddress;
+        (is_successor && has_taken_address && !other.came_after(credentials)).then_some(Reason::Replaced)
     }
 
-    fn has_just_started(&self, now: Duration) -> bool {
-        self.started_at.is_none_or(|started_at| now < started_at + CALLERS_COUNT_FOR)
+    fn explain_lateness(&self, own: &OwnStore) -> Reason {
+        if self.origin.began_empty && own.members.len() == 1 { Reason::LateAndEmpty } else { Reason::Late }
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::Availability::{HoldsBack, NoQuorum, Serves};
-    use super::Contact::{AtMemberAddress, CallsCluster, CallsSingleMember};
-    use super::*;
-
-    const URL: &str = "http://other:2380";
-
-    fn store(contact: Contact, availability: Availability, unopposed_secs: u64) -> OtherStore {
-        let unopposed_for = Duration::from_secs(unopposed_secs);
-        OtherStore {
-            url: URL.into(),
-            cluster: ClusterId(7),
-            contact,
-            availability,
-            unopposed_for,
-            is_etcd: false,
-            yields: false,
-        }
-    }
-
-    fn check(guard: &mut RivalGuard, contact: Contact, availability: Availability, secs: u64) -> bool {
-        guard.update(&[store(contact, availability, 0)], Duration::from_secs(secs)).is_some()
-    }
-
-    #[test]
-    fn a_store_that_the_start_has_missed_counts_later_unless_its_address_was_added_since() {
-        for (vacant_url, unopposed_secs, holds_back) in
-            [(URL, 61, true), (URL, 59, false), ("http://third:2380", 61, false)]
-        {
-            let mut guard = RivalGuard::default();
-            guard.finish_start([vacant_url.to_owned()].into(), Duration::ZERO);
-            let stores = [store(AtMemberAddress, Serves, unopposed_secs)];
-            assert_eq!(guard.update(&stores, Duration::from_secs(60)).is_some(), holds_back);
-        }
-    }
-
-    #[test]
-    fn only_a_serving_store_stops_a_member_and_only_at_its_start() {
-        for contact in [AtMemberAddress, CallsSingleMember, CallsCluster] {
-            for availability in [NoQuorum, HoldsBack, Serves] {
-                let holds_back = check(&mut RivalGuard::default(), contact, availability, 0);
-                assert_eq!(
-                    holds_back,
-                    availability == Serves && contact != CallsCluster,
-                    "{contact:?} {availability:?}"
-                );
-
-                let mut running = RivalGuard::default();
-                running.finish_start([URL.to_owned()].into(), Duration::ZERO);
-                assert!(!check(&mut running, contact, availability, 60), "{contact:?} {availability:?}");
-            }
-        }
-    }
-
-    #[test]
-    fn a_member_serves_while_its_rival_is_gone_and_holds_back_when_it_returns() {
-        let mut guard = RivalGuard::default();
-        assert!(check(&mut guard, AtMemberAddress, Serves, 0));
-        guard.finish_start(BTreeSet::new(), Duration::ZERO);
-
-        assert!(check(&mut guard, AtMemberAddress, NoQuorum, 20), "the rival may only be electing a leader");
-        assert!(guard.update(&[], Duration::from_secs(25)).is_some());
-        assert!(guard.update(&[], Duration::from_secs(26)).is_none());
-        assert!(check(&mut guard, AtMemberAddress, HoldsBack, 1000));
-    }
-
-    #[test]
-    fn a_rival_of_a_day_may_reboot() {
-        let mut guard = RivalGuard::default();
-        assert!(check(&mut guard, AtMemberAddress, Serves, 0));
-
-        for (absent_secs, holds_back) in [(0, true), (599, true), (600, false)] {
-            assert_eq!(guard.update(&[], Duration::from_secs(86_400 + absent_secs)).is_some(), holds_back);
-        }
-    }
-
-    #[test]
-    fn a_rival_that_holds_back_for_good_stops_no_member_for_good() {
-        let mut guard = RivalGuard::default();
-        assert!(check(&mut guard, AtMemberAddress, Serves, 0));
-
-        for (secs, holds_back) in [(1, true), (30, true), (31, true), (37, false), (1000, false)] {
-            assert_eq!(check(&mut guard, AtMemberAddress, HoldsBack, secs), holds_back, "{secs}");
-        }
-        assert!(check(&mut guard, AtMemberAddress, Serves, 1001));
-    }
-
-    #[test]
-    fn an_etcd_that_only_calls_stops_a_single_member_only_at_its_first_start() {
-        let etcd = [OtherStore { is_etcd: true, ..store(CallsSingleMember, Serves, 0) }];
-        for has_run_before in [false, true] {
-            assert_eq!(RivalGuard::new(has_run_before, None).update(&etcd, Duration::ZERO).is_none(), has_run_before);
-        }
-    }
-
-    #[test]
-    fn a_member_that_has_held_back_yields_again_although_it_restarts_first() {
-        let mut guard = RivalGuard::default();
-        for (secs, is_remembered) in [(0, false), (9, false), (10, true)] {
-            assert!(check(&mut guard, AtMemberAddress, Serves, secs));
-            assert_eq!(guard.remembered().is_some(), is_remembered, "{secs}");
-        }
-
-        let mut restarted = RivalGuard::new(true, guard.remembered());
-        assert!(restarted.update(&[], Duration::ZERO).is_none());
-        restarted.finish_start([URL.to_owned()].into(), Duration::ZERO);
-        assert!(check(&mut restarted, AtMemberAddress, HoldsBack, 60));
-    }
-
-    #[test]
-    fn of_two_stores_that_hold_back_for_each_other_the_one_that_has_stored_its_rival_yields() {
-        let yielding = |availability| [OtherStore { yields: true, ..store(AtMemberAddress, availability, 0) }];
-        let mut guard = RivalGuard::default();
-        assert!(guard.update(&yielding(Serves), Duration::ZERO).is_some());
-
-        for (secs, holds_back) in [(1, true), (7, false), (60, false)] {
-            assert_eq!(guard.update(&yielding(HoldsBack), Duration::from_secs(secs)).is_some(), holds_back, "{secs}");
-        }
-    }
-
-    #[test]
-    fn etcds_that_only_call_are_neither_stored_nor_heeded_once_the_member_has_served() {
-        let etcd = [OtherStore { is_etcd: true, ..store(CallsSingleMember, Serves, 0) }];
-        let mut guard = RivalGuard::default();
-        guard.finish_start(BTreeSet::new(), Duration::ZERO);
-
-        let checks: [(u64, &[OtherStore], bool); 5] =
-            [(0, &etcd, true), (20, &etcd, true), (21, &[], true), (27, &[], false), (60, &etcd, false)];
-        for (secs, stores, holds_back) in checks {
-            assert_eq!(guard.update(stores, Duration::from_secs(secs)).is_some(), holds_back, "{secs}");
-            assert_eq!(guard.remembered(), None);
-        }
-    }
-
-    #[test]
-    fn a_rival_that_stays_away_is_forgotten() {
-        let mut guard = RivalGuard::new(true, Some(ClusterId(7)));
-        for (secs, is_remembered) in [(5, true), (604, true), (605, false)] {
-            guard.update(&[], Duration::from_secs(secs));
-            assert_eq!(guard.remembered().is_some(), is_remembered, "{secs}");
-        }
-    }
-}
+mod tests;

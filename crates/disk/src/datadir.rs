@@ -6,7 +6,9 @@
 mod etcd_format;
 mod etcd_guard;
 mod identity_file;
+mod log_owner;
 mod peers_file;
+mod reassign;
 mod rejoin;
 mod removed;
 pub(crate) mod wal_dir;
@@ -16,12 +18,15 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use eyrie_basics::UnixMillis;
 use eyrie_state::{ClusterId, MemberId};
 
 pub use self::etcd_format::DataDirFormat;
 pub(crate) use self::etcd_guard::{create as create_guard, is_guard, swap as swap_guard};
 use self::identity_file::IdentityFile;
 pub(crate) use self::identity_file::{read_identity, read_version};
+use self::log_owner::LogLock;
+pub(crate) use self::log_owner::find_other_owner;
 pub use self::peers_file::PeersFile;
 pub(crate) use self::rejoin::QUARANTINE_PREFIX;
 use crate::{
@@ -92,6 +97,25 @@ pub struct Identity {
     pub name: String,
 }
 
+/// How the store in a directory came to be.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct DirOrigin {
+    /// When it was created, restored, or made to continue alone, in milliseconds since 1970. 0 in earlier releases.
+    pub created_ms: u64,
+    /// Whether it began without data, so that its first log entries describe it completely. `None` in earlier releases.
+    pub began_empty: Option<bool>,
+    /// The members of the cluster that it replaces.
+    pub replaces: Vec<MemberId>,
+}
+
+/// The tables of a data directory whose lock this process holds.
+#[derive(Debug)]
+pub struct LockedTables {
+    /// Their path.
+    pub path: PathBuf,
+    _lock: DirLock,
+}
+
 /// A data directory whose lock this process holds.
 #[derive(Debug)]
 pub struct DataDir {
@@ -101,7 +125,10 @@ pub struct DataDir {
     wal_dir: Option<PathBuf>,
     /// Whether it is being filled by a restore.
     restore: bool,
+    origin: DirOrigin,
     _lock: DirLock,
+    /// Only for an external log.
+    log_lock: Option<LogLock>,
 }
 
 impl DataDir {
@@ -166,6 +193,7 @@ impl DataDir {
             wal_dir::resolve(path, wal_dir).map(std::path::absolute).transpose().map_err(at("resolve", path))?;
         let wal_path = wal_dir.clone().unwrap_or_else(|| path.join(WAL));
         if unfinished(&kind) {
+            refuse_foreign_log(path)?;
             rejoin::finish_quarantine(path)?;
             clear_unfinished(path)?;
         }
@@ -178,12 +206,34 @@ impl DataDir {
             return Err(Error::new(ErrorKind::WrongDirectory, what)
                 .advise("choose an empty --wal-dir, or the --data-dir that belongs to this log"));
         }
-        let dir = Self { path: path.to_path_buf(), wal_path, identity, wal_dir, restore, _lock: lock };
+        let origin = DirOrigin { created_ms: now_ms(), began_empty: Some(!restore), replaces: Vec::new() };
+        let mut dir = Self {
+            path: path.to_path_buf(),
+            wal_path,
+            identity,
+            wal_dir,
+            restore,
+            origin,
+            _lock: lock,
+            log_lock: None,
+        };
         dir.write_identity(false)?;
         etcd_guard::create(path)?;
         etcd_format::clear_staging(path)?;
         atomic::create_dir(&dir.wal_path).map_err(at("create", &dir.wal_path))?;
+        dir.claim_log()?;
         Ok(dir)
+    }
+
+    fn claim_log(&mut self) -> Result<(), Error> {
+        self.log_lock = self.wal_dir.as_deref().map(|log| log_owner::claim(&self.path, log)).transpose()?;
+        Ok(())
+    }
+
+    /// Notes, until [`DataDir::finish`] stores it, that this store replaces the cluster with these members.
+    pub fn replace_cluster(&mut self, members: Vec<MemberId>) {
+        self.origin.created_ms = now_ms();
+        self.origin.replaces = members;
     }
 
     /// Completes creation: from now on the directory is a store, and a missing part is reported as data loss.
@@ -207,10 +257,10 @@ impl DataDir {
         self.write_identity(false)
     }
 
-    /// Opens a complete store and locks it. `wal_dir` is needed only if an external log was moved.
+    /// Opens a complete store and locks it. `wal_dir` is needed only if an external log was moved or copied.
     ///
     /// # Errors
-    /// [`ErrorKind::WrongDirectory`] for any other kind of directory.
+    /// [`ErrorKind::WrongDirectory`] for any other kind of directory, and for the log of another directory.
     pub fn open(path: &Path, wal_dir: Option<&Path>) -> Result<Self, Error> {
         let kind = inspect(path, wal_dir)?;
         if !matches!(kind, Kind::Eyrie { .. }) {
@@ -218,19 +268,46 @@ impl DataDir {
         }
         let lock = acquire(path)?;
         let kind = inspect(path, wal_dir)?;
-        let Some(IdentityFile { identity, wal_dir: recorded, .. }) = read_identity(path)? else {
+        let Some(IdentityFile { identity, wal_dir: recorded, origin, .. }) = read_identity(path)? else {
             return Err(refusal(path, &kind));
         };
         if !matches!(kind, Kind::Eyrie { .. }) {
             return Err(refusal(path, &kind));
         }
         let wal_path = choose_wal_dir(path, wal_dir, recorded.as_deref())?;
-        let is_moved = !has_segment(&choose_wal_dir(path, None, recorded.as_deref())?)?;
+        let earlier = recorded.clone().unwrap_or_else(|| path.join(WAL));
+        let is_moved = !log_owner::is_same_directory(&wal_path, &earlier);
         let wal_dir = if is_moved { Some(wal_path.clone()) } else { recorded };
 
+        let path = path.to_path_buf();
+        let mut dir = Self { path, wal_path, identity, wal_dir, restore: false, origin, _lock: lock, log_lock: None };
+        dir.claim_log()?;
+        if is_moved {
+            dir.write_identity(true)?;
+        }
         // Earlier releases created no guard. A full disk must not keep the store closed; the server reports a failure.
-        let _ = etcd_guard::create(path);
-        Ok(Self { path: path.to_path_buf(), wal_path, identity, wal_dir, restore: false, _lock: lock })
+        let _ = etcd_guard::create(&dir.path);
+        Ok(dir)
+    }
+
+    /// Locks a store for work on its tables alone, wherever its log is.
+    ///
+    /// # Errors
+    /// [`ErrorKind::WrongDirectory`] for any other kind of directory.
+    pub fn lock_tables(path: &Path) -> Result<LockedTables, Error> {
+        let tables = path.join(TABLES);
+        match inspect(path, None)? {
+            Kind::Eyrie { .. } => {}
+            Kind::HalfDeleted { .. }
+                if tables.is_file() && read_identity(path)?.is_some_and(|file| file.wal_dir.is_some()) => {}
+            other => return Err(refusal(path, &other)),
+        }
+        Ok(LockedTables { path: tables, _lock: acquire(path)? })
+    }
+
+    /// How the store came to be.
+    pub fn origin(&self) -> &DirOrigin {
+        &self.origin
     }
 
     /// The path of the directory.
@@ -252,6 +329,16 @@ impl DataDir {
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
+}
+
+fn now_ms() -> u64 {
+    UnixMillis::now().0.unsigned_abs()
+}
+
+/// Refuses a directory that records the log of another one, before a step that moves or deletes that log.
+fn refuse_foreign_log(path: &Path) -> Result<(), Error> {
+    let recorded = read_identity(path)?.and_then(|file| file.wal_dir);
+    recorded.map_or(Ok(()), |log| log_owner::refuse_foreign(path, &log))
 }
 
 /// Checks whether a new store may be created here.
@@ -395,6 +482,8 @@ fn has_segment(wal: &Path) -> Result<bool, Error> {
 }
 
 fn choose_wal_dir(path: &Path, requested: Option<&Path>, recorded: Option<&Path>) -> Result<PathBuf, Error> {
+    // a copy of a directory records the log of its original
+    let may_be_copy = recorded.is_some_and(|log| !log_owner::is_owner(path, log));
     let recorded = recorded.map_or_else(|| path.join(WAL), Path::to_path_buf);
     let Some(requested) = wal_dir::resolve(path, requested) else { return Ok(recorded) };
     let requested = std::path::absolute(&requested).map_err(at("resolve", &requested))?;
@@ -402,10 +491,11 @@ fn choose_wal_dir(path: &Path, requested: Option<&Path>, recorded: Option<&Path>
     if recorded == requested.join(wal_dir::ADOPTED_WAL) {
         return Ok(recorded);
     }
-    let same = |a: &Path, b: &Path| a == b || (a.exists() && fs::canonicalize(a).ok() == fs::canonicalize(b).ok());
-    if same(&requested, &recorded) || (has_segment(&requested)? && !has_segment(&recorded)?) {
+    let is_same = requested == recorded || log_owner::is_same_directory(&requested, &recorded);
+    if is_same || (has_segment(&requested)? && (may_be_copy || !has_segment(&recorded)?)) {
         return Ok(requested);
     }
+    log_owner::refuse_foreign(path, &recorded)?;
     let what =
         format!("the log of {} is in {}, but --wal-dir is {}", path.display(), recorded.display(), requested.display());
     Err(Error::new(ErrorKind::WrongDirectory, what)

@@ -143,8 +143,9 @@ fn a_log_elsewhere_is_found_and_may_be_moved() {
     let e = DataDir::open(&path, Some(&moved)).unwrap_err().to_string();
     assert!(e.contains("--wal-dir"), "{e}");
     fs::rename(&wal, &moved).unwrap();
-    assert_eq!(DataDir::open(&path, Some(&moved)).unwrap().wal_path(), moved);
     assert!(matches!(DataDir::inspect(&path).unwrap(), Kind::HalfDeleted { .. }));
+    assert_eq!(DataDir::open(&path, Some(&moved)).unwrap().wal_path(), moved);
+    assert_eq!(DataDir::open(&path, None).unwrap().wal_path(), moved);
 }
 
 #[test]

@@ -254,11 +254,7 @@ fn run_maintenance(store: &Store, config: &Config) -> Result<(JoinHandle<()>, on
         let local = tokio::task::LocalSet::new();
         local.block_on(&runtime, async move {
             let work = async {
-                // a member publishes its client URLs at its first start
-                let own_id = store.shared().identity.member;
-                let has_run_before =
-                    store.read(|state| state.member(own_id).is_some_and(|own| !own.client_urls.is_empty()));
-                let mut rivals = RivalCheck::new(store.shared(), has_run_before);
+                let mut rivals = RivalCheck::new(store.shared());
                 rivals.check_start(maintenance::publish(&store, &config)).await;
                 let _ = published.send(());
 

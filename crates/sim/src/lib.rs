@@ -24,12 +24,14 @@ mod limits;
 mod member;
 mod network;
 mod operator;
+mod rivals;
 mod script;
 mod simulation;
 
 pub use auto_membership::{AutoMembershipCounts, run_auto_membership};
 pub use flaw::Flaw;
 pub use invariants::Counts;
+pub use rivals::{RivalCounts, run_rivals};
 pub use simulation::{
     CheckResults, Failure, Report, check_history_with_flaw, flaws_of_script, run, run_script, run_script_with_flaw,
     run_traced, run_with_flaw,

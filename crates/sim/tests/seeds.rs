@@ -40,6 +40,17 @@ fn automatic_membership_founds_once_and_reaches_its_list() {
 }
 
 #[test]
+fn the_data_wins_against_rival_stores() {
+    let seeds = std::env::var("EYRIE_SEEDS").map_or(100, |seeds| seeds.parse().unwrap());
+    let mut counts = eyrie_sim::RivalCounts::default();
+    for seed in 1..=seeds {
+        eyrie_sim::run_rivals(seed, &mut counts).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+    }
+    let eyrie_sim::RivalCounts { replaced, blocked_accidents, restarted_accidents } = counts;
+    assert!([replaced, blocked_accidents, restarted_accidents].iter().all(|count| *count >= seeds / 10), "{counts:?}");
+}
+
+#[test]
 fn the_same_seed_gives_the_same_run() {
     for seed in [3, 14, 15] {
         let (first, second) = (eyrie_sim::run_traced(seed).unwrap(), eyrie_sim::run_traced(seed).unwrap());

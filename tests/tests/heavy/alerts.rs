@@ -67,7 +67,7 @@ const AGENT: [(&str, &[Course]); 34] = [
 ];
 
 /// When each alert of the store must fire.
-const STORE: [(&str, &[Course]); 12] = [
+const STORE: [(&str, &[Course]); 14] = [
     ("EyrieStoreMemberDown", &[("up", "0+0")]),
     ("EyrieStoreNoMajority", &[("up", "0+0")]),
     ("EyrieStoreNoLeader", &[("etcd_server_has_leader", "0+0")]),
@@ -78,6 +78,8 @@ const STORE: [(&str, &[Course]); 12] = [
     ),
     ("EyrieStoreFull", &[("etcd_mvcc_db_total_size_in_bytes", "96+0"), ("etcd_server_quota_backend_bytes", "100+0")]),
     ("EyrieStoreRefusesWrites", &[("grpc_server_handled_total{grpc_code=\"ResourceExhausted\"}", "0+1")]),
+    ("EyrieStoreCallsFail", &[("grpc_server_handled_total{grpc_code=\"DeadlineExceeded\"}", "0+1")]),
+    ("EyrieStoreSharesAddress", &[("eyrie_other_store", "1+0")]),
     (
         "EyrieStoreSlowSync",
         &[
@@ -172,6 +174,8 @@ fn speaks_of(text: &str, metric: &str) -> bool {
 fn alerts() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let (store, agent) = pages(dir.path())?;
+    // a member has this series only beside another store
+    let store = store + "\neyrie_other_store{peer_url=\"http://other:2380\"} 0\n";
     let (store, agent) = (Page::read(&store, "eyrie-store")?, Page::read(&agent, "eyrie-agent")?);
     let mut wrong = String::new();
     for (file, page, cases) in [("store", &store, &STORE[..]), ("backup", &agent, &AGENT[..])] {

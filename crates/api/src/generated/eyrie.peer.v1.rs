@@ -193,10 +193,20 @@ pub struct MembersResponse {
     pub has_removed_caller: bool,
     #[prost(bool, tag = "10")]
     pub holds_back: bool,
+    /// The rest is for other stores at the addresses of this cluster. How long this one has had a quorum.
     #[prost(uint64, tag = "11")]
-    pub unopposed_ms: u64,
+    pub quorum_age_ms: u64,
+    /// The store that was running at this member's address when this one was created, or 0.
     #[prost(uint64, tag = "12")]
-    pub stored_rival: u64,
+    pub yields_to: u64,
+    /// The time since the store's first start, while that is recent.
+    #[prost(uint64, optional, tag = "13")]
+    pub new_for_ms: ::core::option::Option<u64>,
+    /// When the store was created or restored, and the members of the cluster that it was restored to replace.
+    #[prost(uint64, tag = "14")]
+    pub created_ms: u64,
+    #[prost(uint64, repeated, tag = "15")]
+    pub replaces: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeaseRequest {

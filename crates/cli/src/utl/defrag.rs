@@ -21,9 +21,9 @@ pub(super) fn run(parsed: &Parsed) -> CommandResult {
 }
 
 fn defragment(parsed: &Parsed, dir: &str) -> Result<(), Box<dyn std::error::Error>> {
-    let held = lock::wait(parsed, || DataDir::open(Path::new(dir), None))?;
-    let path = held.tables_path();
-    let tables = RedbTables::open(&path, Options::default())?;
+    let held = lock::wait(parsed, || DataDir::lock_tables(Path::new(dir)))?;
+    let path = &held.path;
+    let tables = RedbTables::open(path, Options::default())?;
     let begun = Instant::now();
     let before = tables.handle().sizes()?;
     let named = |sizes: &Sizes| {

@@ -96,13 +96,18 @@ static MIGRATE: [Flag; 7] = [
     Flag::path("wal-dir", "Path to the new WAL directory (use --data-dir if none given)"),
 ];
 
-static RESCUE: [Flag; 11] = [
+static RESCUE: [Flag; 12] = [
     Flag::text(
         "bucket",
         "",
         "Address of Milvus's bucket: check that it has the files that the recovered keys reference",
     ),
     Flag::text("bucket-root", "files", "Milvus's minio.rootPath in that bucket"),
+    Flag::text(
+        "data-dir-format",
+        "eyrie",
+        "Which server the new directory is for: eyrie, or etcd (also the one inside Milvus)",
+    ),
     Flag::bool("dry-run", "Report what can be recovered, and write nothing"),
     Flag::bool("exact-only", "Recover only a state that the store really had: omit writes that follow a lost write"),
     Flag::path("from-wal-dir", "WAL directory of the damaged member, if it is outside its data directory"),

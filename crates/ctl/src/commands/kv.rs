@@ -4,6 +4,7 @@ use eyrie_api::client::{CallError, Client, Deadline, Repeat};
 use eyrie_api::etcdserverpb::kv_client::KvClient;
 use eyrie_api::etcdserverpb::{CompactionRequest, RangeRequest, RangeResponse};
 
+use super::endpoint::ask_status;
 use super::range;
 use crate::context::Context;
 use crate::exit::{CommandResult, Failure};
@@ -84,9 +85,19 @@ pub(crate) async fn del(mut context: Context) -> CommandResult {
 /// `compaction REVISION`
 pub(crate) async fn compaction(mut context: Context) -> CommandResult {
     context.require_args(1, "compaction command needs 1 argument")?;
-    let revision = number::parse_int(&context.parsed.arg(0), 10).map_err(Failure::error)?;
-    let request = CompactionRequest { revision, physical: context.parsed.bool("physical") };
+    // a well-known recipe for a full store reads the current revision with a wrong path, for which jq prints `null`
+    let typed = Some(context.parsed.arg(0)).filter(|typed| typed != "null");
+    let typed = typed.map(|typed| number::parse_int(&typed, 10)).transpose().map_err(Failure::error)?;
+    let physical = context.parsed.bool("physical");
     let link = context.connect().await?;
+    let revision = match typed {
+        Some(revision) => revision,
+        None => {
+            error_line("The revision is `null`, so the current revision is used.");
+            ask_status(&link.client, link.deadline()).await?.header.map_or(0, |header| header.revision)
+        }
+    };
+    let request = CompactionRequest { revision, physical };
     link.client.call(link.deadline(), Repeat::Write, request).await?;
     line(format!("compacted revision {revision}"));
     Ok(())

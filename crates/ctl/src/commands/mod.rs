@@ -18,6 +18,7 @@ pub(crate) mod program;
 pub(crate) mod range;
 pub(crate) mod role;
 pub(crate) mod snapshot;
+mod snapshot_source;
 pub(crate) mod txn;
 pub(crate) mod txn_input;
 pub(crate) mod user;

@@ -13,6 +13,7 @@ use eyrie_api::etcdserverpb::SnapshotRequest;
 use eyrie_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use sha2::{Digest, Sha256};
 
+use super::snapshot_source;
 use crate::context::Context;
 use crate::exit::{self, CommandResult, Failure};
 use crate::go::{os_error, size};
@@ -29,14 +30,17 @@ pub(crate) async fn save(mut context: Context) -> CommandResult {
     context.require_args(1, "snapshot save expects one argument")?;
     let config = context.config(Logger::Production)?;
     let path = context.parsed.arg_path(0);
-    if config.endpoints.len() != 1 {
-        let typed: Vec<&str> = config.endpoints.iter().map(|endpoint| endpoint.typed()).collect();
-        let text = format!("snapshot must be requested to one selected node, not multiple [{}]", typed.join(" "));
-        return Err(Failure::new(exit::INTERRUPTED, text));
-    }
     let link = context.connect_with(config).await?;
+    let mut chosen = None;
+    if link.client.endpoints().len() > 1 {
+        let endpoint = snapshot_source::choose(&link).await.map_err(|text| Failure::new(exit::INTERRUPTED, text))?;
+        error_line(format!("Saving the snapshot of {}, the most current healthy member", endpoint.typed()));
+        chosen = Some(link.client.to_endpoint(endpoint));
+    }
     let deadline = context.parsed.changed("command-timeout").then(|| link.deadline()).flatten();
-    fetch(&link.client, deadline, &path).await.map_err(|text| Failure::new(exit::INTERRUPTED, text))?;
+    fetch(chosen.as_ref().unwrap_or(&link.client), deadline, &path)
+        .await
+        .map_err(|text| Failure::new(exit::INTERRUPTED, text))?;
     line(format!("Snapshot saved at {}", path.display()));
     Ok(())
 }

@@ -8,7 +8,7 @@ use std::{
 use eyrie_state::{ClusterId, MemberId};
 use serde::{Deserialize, Serialize};
 
-use super::{DataDir, IDENTITY, Identity, VERSION, at, damaged};
+use super::{DataDir, DirOrigin, IDENTITY, Identity, VERSION, at, damaged};
 use crate::atomic;
 use crate::{Error, ErrorKind};
 
@@ -22,9 +22,7 @@ pub(crate) struct IdentityFile {
     pub(crate) wal_dir: Option<PathBuf>,
     pub(super) created: bool,
     pub(super) restore: bool,
-    /// Whether the store began without data, so that its first log entries describe it completely. `None` if the
-    /// release that created it did not record that.
-    pub(crate) began_empty: Option<bool>,
+    pub(crate) origin: DirOrigin,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -38,6 +36,10 @@ struct Stored {
     restore: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     began_empty: Option<bool>,
+    #[serde(default)]
+    created_ms: u64,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    replaces: Vec<String>,
 }
 
 impl DataDir {
@@ -51,7 +53,9 @@ impl DataDir {
             wal_dir: self.wal_dir.clone(),
             created,
             restore: self.restore && !created,
-            began_empty: created.then_some(!self.restore),
+            began_empty: self.origin.began_empty.filter(|_| created),
+            created_ms: self.origin.created_ms,
+            replaces: self.origin.replaces.iter().map(|member| format!("{:016x}", member.0)).collect(),
         };
         let json = serde_json::to_string(&text).map_err(|e| {
             Error::new(
@@ -96,8 +100,15 @@ pub(crate) fn read_identity(path: &Path) -> Result<Option<IdentityFile>, Error> 
         member: MemberId(id(&stored.member_id)?),
         name: stored.name,
     };
-    let Stored { wal_dir, created, restore, began_empty, .. } = stored;
-    Ok(Some(IdentityFile { identity, wal_dir, created, restore, began_empty }))
+    let replaces = stored.replaces.iter().map(|member| id(member).map(MemberId)).collect::<Result<_, _>>()?;
+    let Stored { wal_dir, created, restore, began_empty, created_ms, .. } = stored;
+    Ok(Some(IdentityFile {
+        identity,
+        wal_dir,
+        created,
+        restore,
+        origin: DirOrigin { created_ms, began_empty, replaces },
+    }))
 }
 
 fn read_text(path: &Path) -> Result<Option<String>, Error> {

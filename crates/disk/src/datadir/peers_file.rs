@@ -30,9 +30,12 @@ pub struct PeersFile {
     pub predates_marks: bool,
     /// The peer URLs of all members.
     pub peer_urls: BTreeMap<u64, Vec<String>>,
-    /// The ID of another cluster for which this member holds back.
+    /// The ID of the cluster that was running at this member's address when this store was created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub rival: Option<u64>,
+    pub yields_to: Option<u64>,
+    /// The member has yielded to such a cluster, and has served for long since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_yielded: bool,
 }
 
 impl PeersFile {

@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::rejoin::{REJOIN, REPLACING};
-use super::{BEFORE_ADOPTION, DataDir, IDENTITY, PEERS, WAL, acquire, at, read_identity};
+use super::{BEFORE_ADOPTION, DataDir, IDENTITY, PEERS, WAL, acquire, at, read_identity, refuse_foreign_log};
 use crate::{Error, atomic};
 
 const PREFIX: &str = "removed-";
@@ -61,6 +61,7 @@ pub(super) fn is_removed(name: &str) -> bool {
 
 fn move_store(path: &Path, name: &str) -> Result<PathBuf, Error> {
     // An external log stays on its own disk.
+    refuse_foreign_log(path)?;
     if let Some(wal_dir) = read_identity(path)?.and_then(|page| page.wal_dir) {
         let is_segment = |file: &String| Path::new(file).extension().is_some_and(|extension| extension == "wal");
         move_all(&wal_dir, names(&wal_dir)?.into_iter().filter(is_segment), &wal_dir.join(name))?;

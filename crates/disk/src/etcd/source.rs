@@ -128,6 +128,7 @@ pub struct EtcdDir {
     pub(super) member: MemberId,
     /// Number of members after the last log entry.
     member_count: usize,
+    has_removed_members: bool,
     name: String,
     torn: Option<(PathBuf, u64)>,
     _db_lock: File,
@@ -201,6 +202,7 @@ impl EtcdDir {
             members,
             applied: (applied.0, log.term_of(applied.0).or(applied.1).unwrap_or(Term(0))),
             member_count: last_members.list().len(),
+            has_removed_members: !last_members.removed.is_empty(),
             hard_state: log.hard_state,
             cluster: metadata.cluster_id,
             member: me.id,
@@ -226,6 +228,11 @@ impl EtcdDir {
     /// Number of members in its cluster.
     pub fn member_count(&self) -> usize {
         self.member_count
+    }
+
+    /// Whether its cluster has had other members before.
+    pub fn has_removed_members(&self) -> bool {
+        self.has_removed_members
     }
 
     /// The member's name.

@@ -26,7 +26,7 @@ use bytes::Bytes;
 use eyrie_state::{Bucket, MemTables, Position, Records, Tables};
 
 pub use self::report::{DirectoryReport, Outcome, RescueReport, StoreFormat};
-use crate::datadir::DataDir;
+use crate::datadir::{DataDir, DataDirFormat};
 use crate::snapshot::{Content, RestoreTarget, Visitor, restore_content};
 use crate::{Error, ErrorKind};
 
@@ -77,9 +77,13 @@ impl Rescue {
     ///
     /// # Errors
     /// The new directory is then absent or marked unfinished.
-    pub fn write(&self, target: RestoreTarget<'_>) -> Result<(), Error> {
+    pub fn write(&self, target: RestoreTarget<'_>, format: DataDirFormat) -> Result<(), Error> {
         let bump_revision = self.report.revision.abs_diff(self.report.recovered_revision);
-        restore_content(self, RestoreTarget { bump_revision, ..target }).map(drop)
+        let target = RestoreTarget { bump_revision, ..target };
+        match format {
+            DataDirFormat::Eyrie => restore_content(self, target).map(drop),
+            DataDirFormat::Etcd => crate::etcd::restore(self, target).map(drop),
+        }
     }
 
     /// The keys that exist in the recovered store, in order, with their values.

@@ -127,17 +127,22 @@ impl SnapshotFile {
         }
     }
 
-    /// Opens a file and verifies only its structure, as `snapshot status` does.
+    /// Opens a file and verifies its structure, and its hash if it has one.
     ///
     /// # Errors
-    /// If the file isn't a valid database.
+    /// If the file isn't a valid database, or does not match its hash.
     pub fn open_for_status(path: &Path) -> Result<Self, Error> {
         let fault = |verb, cause| go_io(verb, path.display(), &cause);
         if std::fs::metadata(path).map_err(|e| fault("stat", e))?.is_dir() {
             return Err(fault("open", io::ErrorKind::IsADirectory.into()));
         }
         let file = File::open(path).map_err(|e| fault("open", e))?;
-        Self::of(Database::open(file, None)?)
+        let len = file.metadata().map_err(|e| fault("stat", e))?.len();
+        let opened = Self::of(Database::open(file.try_clone()?, None)?)?;
+        if let Ok((body, _)) = body_of(len, false) {
+            check_hash(&file, body).map_err(|e| fault("read", e))??;
+        }
+        Ok(opened)
     }
 
     /// The bbolt database in the file.

@@ -8,7 +8,7 @@ use std::path::Path;
 use bytes::Bytes;
 use eyrie_raft::{HardState, LogStart, Membership};
 use eyrie_state::record::AUTH_ENABLED;
-use eyrie_state::{Bucket, LogIndex, Member, Term};
+use eyrie_state::{Bucket, LogIndex, Member, MemberId, Term, parse_member_key};
 
 use super::install::{Content, Edits, Installed, StagedTables, finish, load_tables};
 use super::{SnapshotFile, UnverifiedSnapshot};
@@ -63,9 +63,9 @@ pub fn restore(file: &SnapshotFile, target: RestoreTarget<'_>) -> Result<Restore
 /// The data directory is then unchanged or marked unfinished.
 pub fn restore_content(content: &impl Content, target: RestoreTarget<'_>) -> Result<Restored, Error> {
     let plan = RestoreSetup::new(content, &target)?;
-    let dir = DataDir::create_for_restore(target.data_dir, target.wal_dir, target.identity)?;
+    let mut dir = DataDir::create_for_restore(target.data_dir, target.wal_dir, target.identity)?;
     let installed = load_tables(&dir, content, &plan.edits, plan.applied())?;
-    plan.finish(&dir, installed)
+    plan.finish(&mut dir, installed)
 }
 
 /// Same as [`restore`], for a file whose hash is still being verified. The tables are built meanwhile in an unnamed
@@ -79,7 +79,7 @@ pub fn restore_unverified(file: UnverifiedSnapshot, target: RestoreTarget<'_>) -
     let staged = StagedTables::load(nearest_existing_dir(target.data_dir), file.file(), &plan.edits, plan.applied());
     let file = file.verified(matches!(staged, Ok(Some(_))))?;
     let staged = staged?;
-    let dir = DataDir::create_for_restore(target.data_dir, target.wal_dir, target.identity)?;
+    let mut dir = DataDir::create_for_restore(target.data_dir, target.wal_dir, target.identity)?;
     let installed = match staged {
         Some(staged) => staged.install(&dir)?,
         None => None,
@@ -88,7 +88,7 @@ pub fn restore_unverified(file: UnverifiedSnapshot, target: RestoreTarget<'_>) -
         Some(installed) => installed,
         None => load_tables(&dir, &file, &plan.edits, plan.applied())?,
     };
-    plan.finish(&dir, installed)
+    plan.finish(&mut dir, installed)
 }
 
 /// What is known before the first record is read.
@@ -96,6 +96,8 @@ struct RestoreSetup {
     edits: Edits,
     start: LogStart,
     auth_enabled: bool,
+    /// The members of the cluster that had the content.
+    replaces: Vec<MemberId>,
 }
 
 impl RestoreSetup {
@@ -110,15 +112,17 @@ impl RestoreSetup {
         let members = Some(target.members.clone());
         let edits = Edits { members, removed: Some(Vec::new()), bump_revision: target.bump_revision };
         let is_enabled = |(key, value): &(Bytes, Bytes)| key == AUTH_ENABLED && **value == [1];
-        Ok(Self { edits, start, auth_enabled: content.rows(Bucket::Auth)?.iter().any(is_enabled) })
+        let replaces = content.rows(Bucket::Members)?.iter().filter_map(|(key, _)| parse_member_key(key)).collect();
+        Ok(Self { edits, start, auth_enabled: content.rows(Bucket::Auth)?.iter().any(is_enabled), replaces })
     }
 
     fn applied(&self) -> (LogIndex, Term) {
         (LogIndex(self.start.index), Term(self.start.term))
     }
 
-    fn finish(self, dir: &DataDir, installed: Installed) -> Result<Restored, Error> {
-        let Self { start, auth_enabled, .. } = self;
+    fn finish(self, dir: &mut DataDir, installed: Installed) -> Result<Restored, Error> {
+        let Self { start, auth_enabled, replaces, .. } = self;
+        dir.replace_cluster(replaces);
         finish(dir, &start, &HardState { term: start.term, vote: 0, commit: start.index })?;
         Ok(Restored { records: installed.records, revision: installed.revision, auth_enabled })
     }

@@ -106,7 +106,14 @@ impl pb::maintenance_server::Maintenance for MaintenanceService {
     async fn defragment(&self, _: Request<pb::DefragmentRequest>) -> Result<Response<pb::DefragmentResponse>, Status> {
         let store = self.store.clone();
         let before = store.sizes()?;
-        let outcome = run_background("defragment", move || store.defragment()).await?;
+        // The task continues if the client stops waiting.
+        let task = tokio::spawn(async move {
+            // A compaction that was requested before, on any member, frees the space. Without a quorum there is none.
+            let _ = tokio::time::timeout(store.election_timeout(), store.linearize()).await;
+            store.compaction_finished().await;
+            run_background("defragment", move || store.defragment()).await
+        });
+        let outcome = task.await.map_err(|_| ServeError::Stopped)??;
         outcome
             .inspect_err(|fault| log_warn!("failed to defragment", "error" = &fault.to_string()))
             .map_err(ServeError::from)?;

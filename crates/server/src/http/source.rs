@@ -138,6 +138,7 @@ fn update_gauges(store: &Store, metrics: &Metrics) {
     metrics.server.has_leader.set(i64::from(raft_status.leader != 0));
     metrics.server.is_leader.set(i64::from(raft_status.is_leader));
     metrics.server.is_learner.set(i64::from(store.is_learner()));
+    metrics.server.refuses_writes.set(i64::from(store.refuses_writes()));
     let links = store.shared().peers.links();
     links.iter().for_each(|link| metrics.network.take_traffic(link.member, &link.traffic));
     metrics.network.update(

@@ -198,21 +198,30 @@ async fn serve_http(AcceptedStream { stream, identity }: AcceptedStream, context
     let requests = ConnectionBudget::new(UNFINISHED_MESSAGES_MAX, context.limits.message_bytes_max);
     let sites = context.limits.sites;
     let (stop, is_stopping) = tokio::sync::watch::channel(false);
+    // A WebSocket takes the connection over, and keeps a sender for as long as it is open.
+    let (upgrade_guard, mut upgrades) = tokio::sync::mpsc::channel::<()>(1);
     let service = service_fn(move |mut request: http::Request<hyper::body::Incoming>| {
+        if request.version() == http::Version::HTTP_11 && request.headers().contains_key(http::header::UPGRADE) {
+            request.extensions_mut().insert(upgrade_guard.clone());
+        }
         if let Some(identity) = &identity {
             request.extensions_mut().insert(identity.clone());
         }
         dispatch.call(requests.admit(drain_until_stopping(request, &is_stopping)), sites, responses.clone())
     });
-    let serving = builder.serve_connection(CoalescingWriter::new(io), service);
-    tokio::pin!(serving);
+    let mut serving = Box::pin(builder.serve_connection_with_upgrades(CoalescingWriter::new(io), service));
     tokio::select! {
         // Errors of one connection concern only its client.
         _ = &mut serving => {}
         () = context.lifecycle.reached(Phase::Draining) => {
             stop.send_replace(true);
             serving.as_mut().graceful_shutdown();
-            let _ = serving.await;
+            let _ = (&mut serving).await;
         }
+    }
+    drop(serving);
+    tokio::select! {
+        _ = upgrades.recv() => {}
+        () = context.lifecycle.reached(Phase::Draining) => {}
     }
 }

@@ -32,7 +32,7 @@ pub(crate) fn adopt(config: &Config, check_settings: impl FnOnce() -> Result<(),
     let wal_dir = config.wal_dir.as_deref();
     let source = EtcdDir::open_with_limit(dir, wal_dir, config.max_learners)?;
     let member_count = source.member_count();
-    refuse_a_lone_member(config, member_count)?;
+    refuse_a_lone_member(config, &source)?;
     check_settings()?;
     Authenticator::new(&config.auth, &eyrie_state::Auth::default())?;
     if let Some((file, offset)) = source.torn() {
@@ -86,9 +86,11 @@ fn check_new_store(config: &Config, staged: &StagedAdoption, members: &[eyrie_st
 }
 
 /// Each member of the list would otherwise go on alone with its copy.
-fn refuse_a_lone_member(config: &Config, member_count: usize) -> Result<(), Fatal> {
+fn refuse_a_lone_member(config: &Config, source: &EtcdDir) -> Result<(), Fatal> {
     let listed = config.initial_cluster.iter().map(|(name, _)| name).collect::<BTreeSet<_>>().len();
-    if member_count > 1 || listed <= 1 {
+    // with the start scripts of Bitnami's image, each member removes itself when it stops, except for the last one
+    let is_last_member = source.has_removed_members() && source.name() == config.name;
+    if source.member_count() > 1 || listed <= 1 || is_last_member {
         return Ok(());
     }
     Err(Fatal::Other(format!(

@@ -280,9 +280,9 @@ fn refuse_a_foreign_copy(members: &[Member], config: &Config) -> Result<(), Fata
 fn refuse_directory(content: &str, config: &Config) -> Fatal {
     let all: Vec<String> = config.initial_cluster.iter().map(|(name, url)| format!("{name}={url}")).collect();
     Fatal::Other(format!(
-        "{} contains {content}, but this member is {}. Nothing was changed. Check --name and --data-dir. If you have \
-         copied one restored directory to all members: copies would have the same member ID. Restore the same snapshot \
-         file separately for each member: eyrie utl snapshot restore SNAPSHOT --name {} --initial-cluster {} \
+        "{} contains {content}, but this member is {}. Nothing was changed. Check --name and --data-dir. A restored \
+         directory can be copied to other members only before its first start, and only if the restore has listed them. \
+         Restore the same snapshot file separately for each member: eyrie utl snapshot restore SNAPSHOT --name {} --initial-cluster {} \
          --initial-cluster-token {} --initial-advertise-peer-urls {} --data-dir NEW",
         config.data_dir.display(),
         config.name,

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use eyrie_cluster::forced::{self, ApplyError, Refusal};
+use eyrie_disk::datadir::DataDir;
 use eyrie_disk::wal::Recovered;
 use eyrie_state::{Change, Member, State, Tables};
 
@@ -15,18 +16,19 @@ use crate::node::start::random_number;
 use crate::types::{DurableState, Identity};
 use crate::{log_info, log_warn};
 
-/// Makes `identity` the only member, as `eyrie_cluster::forced` plans it.
+/// Makes the member of `dir` the only member, as `eyrie_cluster::forced` plans it.
 ///
 /// # Errors
 /// Another member responds, or this one cannot continue alone; nothing was changed then. After an error of the disk,
 /// the same flag completes the change.
 pub(super) fn go_on_alone(
-    identity: Identity,
+    dir: &mut DataDir,
     dialer: &Dialer,
     roster: &StoredRoster,
     state: DurableState,
     recovered: &Recovered,
 ) -> Result<DurableState, Fatal> {
+    let identity = Identity { cluster: dir.identity().cluster, member: dir.identity().member };
     let (members, applied): (Vec<Member>, u64) = (state.members().cloned().collect(), state.applied().0.0);
     let plan = forced::plan(identity.member, &members, applied, &recovered.entries).map_err(refused)?;
     if plan.is_empty() {
@@ -35,6 +37,8 @@ pub(super) fn go_on_alone(
     }
     refuse_while_others_answer(identity, dialer, &plan.others)?;
 
+    dir.replace_cluster(plan.others.iter().map(|member| member.id).collect());
+    dir.finish()?;
     roster.update(|roster| roster.continue_alone(random_number()))?;
     let mut tables = state.into_tables();
     tables.stage(Change { applied: None, ops: plan.rows }).map_err(Fatal::tables)?;

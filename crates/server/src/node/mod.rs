@@ -25,6 +25,7 @@ mod pinned_revisions;
 mod progress;
 mod raft_loop;
 mod raft_thread;
+mod restored_copy;
 mod self_repair;
 mod start;
 mod wal_writer;

@@ -29,11 +29,12 @@ use crate::node::apply::Applier;
 use crate::node::apply_queue::ApplyQueue;
 use crate::node::apply_thread::ApplyThread;
 use crate::node::completions::CompletionQueues;
+use crate::node::peer::rival::Rival;
 use crate::node::peer::{Dialer, Peers, StoredRoster, membership};
 use crate::node::progress::{DiskFull, Progress, ShutdownReason};
 use crate::node::raft_loop::{LoopSettings, RaftLoop};
 use crate::node::wal_writer::WalWriter;
-use crate::node::{Clock, Inbox, MemberState, Threads, bootstrap, force_new_cluster, self_repair};
+use crate::node::{Clock, Inbox, MemberState, Threads, bootstrap, force_new_cluster, restored_copy, self_repair};
 use crate::telemetry::metrics::Metrics;
 use crate::tls::PeerTls;
 use crate::types::{DurableState, Identity};
@@ -83,7 +84,8 @@ pub(crate) fn start(config: &Config, tls: Option<PeerTls>, damage: Option<&str>)
 
 fn open_and_run(config: &Config, dialer: &Dialer, begun: Instant) -> Result<Started, Fatal> {
     let has_started_before = matches!(config.inspect_data_dir(), Ok(Kind::Eyrie { .. }));
-    let dir = open_dir(config, dialer)?;
+    let mut dir = open_dir(config, dialer)?;
+    restored_copy::assign_to_named_member(&mut dir, config)?;
     let identity = Identity { cluster: dir.identity().cluster, member: dir.identity().member };
     let (wal, recovered) = open_wal(&dir, identity)?;
     install_received_snapshot(&dir, LogIndex(recovered.start.index))?;
@@ -103,7 +105,7 @@ fn open_and_run(config: &Config, dialer: &Dialer, begun: Instant) -> Result<Star
     let first = Roster::first(identity.member, Mark(random_number()), &state, &recovered.entries);
     let roster = StoredRoster::open(dir.path(), first)?;
     if config.force_new_cluster {
-        state = force_new_cluster::go_on_alone(identity, dialer, &roster, state, &recovered)?;
+        state = force_new_cluster::go_on_alone(&mut dir, dialer, &roster, state, &recovered)?;
     } else if has_started_before
         && roster.get().is_unused()
         && bootstrap::has_lost_its_id(config, dialer, identity, &members)
@@ -158,6 +160,7 @@ fn member_state(
     progress.begin(applied.0, term.0, state.revision());
     let lessor = Lessor::new(config.election_timeout);
     lessor.with(|clock, now| clock.restart(term, state.leases(), now));
+    let rival = Rival::new(dir.origin(), peers.roster.arrival(), &state);
 
     Ok(MemberState {
         clock: Clock::start(),
@@ -177,7 +180,7 @@ fn member_state(
         read_completions: Arc::new(CompletionQueues::new(config.client_workers())),
         changes: Default::default(),
         peers,
-        rival: Default::default(),
+        rival,
         progress,
         disk_full: DiskFull::default(),
         tables_full: DiskFull::default(),

@@ -27,6 +27,14 @@ impl Store {
         self.is_learner() || self.lacks_data() || self.shared.rival.is_seen()
     }
 
+    /// Whether it refuses writes for a reason that needs an operator. Learners and elections are no such reason.
+    pub(crate) fn refuses_writes(&self) -> bool {
+        let is_full = self.shared.progress.is_disk_full() || self.shared.tables_full.is_raised();
+        let has_alarm = self.read(|state| state.alarms().len() > 0)
+            || self.shared.pending_alarms.lock().contains(self.identity().member);
+        is_full || has_alarm || self.shared.rival.is_seen()
+    }
+
     /// Whether its disk is full while another member leads, to which clients can turn.
     pub(crate) fn is_full_follower(&self) -> bool {
         (self.shared.progress.is_disk_full() || self.shared.tables_full.is_raised()) && self.follows_another()

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use eyrie_ctl::Format;
 use eyrie_ctl::cli::Parsed;
 use eyrie_ctl::exit::{CommandResult, Failure};
-use eyrie_disk::datadir::Identity;
+use eyrie_disk::datadir::{DataDirFormat, Identity};
 use eyrie_disk::rescue::{Outcome, Rescue, RescueReport, RescueRequest};
 use eyrie_disk::snapshot::RestoreTarget;
 use serde::Serialize;
@@ -19,7 +19,7 @@ use super::lock;
 use crate::output::out;
 
 pub(super) const HELP: &str = "\
-Recovers what is left in damaged data directories of etcd or Eyrie into a new data directory of Eyrie.
+Recovers what is left in damaged data directories of etcd or Eyrie into a new data directory.
 The original directories are only read. Pass the directories of all members that you have: one member may have what
 another has lost.
 
@@ -60,6 +60,7 @@ pub(super) fn run(parsed: &Parsed) -> CommandResult {
     }
     let name = parsed.text("name");
     let bootstrap = bootstrap(parsed, &name)?;
+    let dir_format: DataDirFormat = parsed.text("data-dir-format").parse().map_err(Failure::args)?;
 
     let data_dir = to.as_deref().map(Path::new);
     let rescue = lock::wait(parsed, || Rescue::plan(&request, data_dir)).map_err(Failure::error)?;
@@ -72,13 +73,13 @@ pub(super) fn run(parsed: &Parsed) -> CommandResult {
             members: bootstrap.members,
             bump_revision: 0,
         };
-        rescue.write(target).map_err(Failure::error)?;
+        rescue.write(target, dir_format).map_err(Failure::error)?;
     }
 
     let report = &rescue.report;
     let bucket = milvus.map(|section| BucketCheck::run(&section, &rescue));
     let is_bucket_in_doubt = bucket.as_ref().is_some_and(|check| !check.is_intact());
-    let next = text::next_steps(report, is_bucket_in_doubt, parsed);
+    let next = text::next_steps(report, is_bucket_in_doubt, dir_format, parsed);
     let printed = Printed { report, to: to.as_deref(), written, bucket, next };
     match format {
         Format::Json => out(&format!("{}\n", serde_json::to_string(&printed).map_err(Failure::error)?)),

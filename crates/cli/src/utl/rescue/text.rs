@@ -1,6 +1,7 @@
 //! The report of a rescue for people, and its next steps.
 
 use eyrie_ctl::cli::Parsed;
+use eyrie_disk::datadir::DataDirFormat;
 use eyrie_disk::rescue::{DirectoryReport, Outcome, RescueReport, StoreFormat};
 use eyrie_text::{plural, shell_word};
 
@@ -51,7 +52,12 @@ pub(super) fn describe(printed: &Printed<'_>) -> String {
     lines.join("\n") + "\n"
 }
 
-pub(super) fn next_steps(report: &RescueReport, is_bucket_in_doubt: bool, parsed: &Parsed) -> Vec<String> {
+pub(super) fn next_steps(
+    report: &RescueReport,
+    is_bucket_in_doubt: bool,
+    format: DataDirFormat,
+    parsed: &Parsed,
+) -> Vec<String> {
     let may_lack_writes = matches!(report.outcome, Outcome::Earlier | Outcome::Partial);
     let mut steps = Vec::new();
     if report.voters > 1 {
@@ -75,6 +81,14 @@ pub(super) fn next_steps(report: &RescueReport, is_bucket_in_doubt: bool, parsed
     if report.outcome == Outcome::Partial && !parsed.bool("uncommitted") {
         steps.push("An older but consistent state may be left: try --exact-only --dry-run, without --to".into());
     }
+    let was_etcd = report.directories.iter().all(|dir| matches!(dir.format, StoreFormat::Etcd));
+    if was_etcd && !parsed.changed("data-dir-format") {
+        steps.push(
+            "The new directory is for Eyrie, and etcd cannot start on it. To keep etcd, also the one inside Milvus, run \
+             this command again with --data-dir-format etcd and a new --to, and follow its steps instead"
+                .into(),
+        );
+    }
     if parsed.bool("dry-run") {
         let instead = if parsed.changed("to") { "without" } else { "with --to NEW instead of" };
         steps.push(format!("To write the new directory, run this command again {instead} --dry-run"));
@@ -88,7 +102,17 @@ pub(super) fn next_steps(report: &RescueReport, is_bucket_in_doubt: bool, parsed
                 .into(),
         );
     }
-    steps.push(format!("Start the store, adding your flags for addresses and TLS: {}", serve_command(parsed)));
+    if format == DataDirFormat::Etcd {
+        steps.push(format!(
+            "If etcd runs inside Milvus, stop Milvus, put {} in the place of the old directory (Milvus's etcd.data.dir), and \
+             give it the same owner. Otherwise start etcd, adding your flags for addresses and TLS: {}",
+            shell_word(parsed.text("to")),
+            serve_command("etcd", parsed)
+        ));
+    } else {
+        let command = serve_command("eyrie serve", parsed);
+        steps.push(format!("Start the store, adding your flags for addresses and TLS: {command}"));
+    }
     if is_bucket_in_doubt {
         let flag = |name: &str| format!("--{name} {}", shell_word(parsed.text(name)));
         steps.push(format!(
@@ -115,8 +139,8 @@ pub(super) fn next_steps(report: &RescueReport, is_bucket_in_doubt: bool, parsed
     steps
 }
 
-fn serve_command(parsed: &Parsed) -> String {
-    let mut command = format!("eyrie serve --data-dir {}", shell_word(parsed.text("to")));
+fn serve_command(server: &str, parsed: &Parsed) -> String {
+    let mut command = format!("{server} --data-dir {}", shell_word(parsed.text("to")));
     for flag in ["name", "initial-advertise-peer-urls", "initial-cluster", "initial-cluster-token"] {
         if parsed.changed(flag) {
             command += &format!(" --{flag} {}", shell_word(parsed.text(flag)));

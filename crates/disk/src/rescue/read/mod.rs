@@ -75,6 +75,14 @@ pub(super) fn read_directory(path: &Path, wal_dir: Option<&Path>) -> Result<Dire
         StoreFormat::Eyrie => wal_dir::resolve(path, wal_dir),
     };
     let wal_dir = requested.as_deref().unwrap_or(&default_wal_dir);
+    if requested.is_none()
+        && let Some(owner) = datadir::find_other_owner(path, wal_dir)
+    {
+        let (path, log, owner) = (path.display(), wal_dir.display(), owner.display());
+        let what = format!("{path} is a copy of {owner}, and the log in {log} belongs to that original");
+        return Err(Error::new(ErrorKind::NotRescuable, what)
+            .advise("pass the copy of the log with --from-wal-dir, or put it into the copy's folder `wal`"));
+    }
 
     // All locks are taken before the first byte is read, and held until the last.
     let _lock = open_locked(&path.join(LOCK))?;
@@ -120,7 +128,7 @@ impl Directory {
 
         // Founder 0 is the revision with which the founders began.
         let first_revision = self.peers.as_ref().and_then(|peers| peers.founders.get(&0));
-        let began_empty = identity.as_ref().and_then(|file| file.began_empty);
+        let began_empty = identity.as_ref().and_then(|file| file.origin.began_empty);
         let origin = match began_empty.or(first_revision.map(|revision| *revision == 1)) {
             Some(true) => Origin::Empty,
             Some(false) => Origin::Restored,

@@ -116,7 +116,8 @@ impl wire::peer_server::Peer for PeerService {
         };
 
         let raft_status = self.store.raft_status();
-        let unopposed_for = self.shared.rival.absent_for(self.shared.clock.now());
+        let credentials = crate::node::peer::rival::present_credentials(&self.shared);
+        let to_millis = |time: std::time::Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let (revision, members) = self.store.read(|state| (state.revision().0, state.members().map(to_wire).collect()));
         Ok(Response::new(wire::MembersResponse {
             cluster: identity.cluster.0,
@@ -130,8 +131,11 @@ impl wire::peer_server::Peer for PeerService {
             has_removed_caller,
             holds_back: self.shared.lifecycle.phase() != crate::lifecycle::Phase::Serving
                 || self.shared.rival.is_seen(),
-            unopposed_ms: u64::try_from(unopposed_for.as_millis()).unwrap_or(u64::MAX),
-            stored_rival: self.shared.peers.roster.rival().map_or(0, |cluster| cluster.0),
+            quorum_age_ms: credentials.quorum_age.map_or(0, to_millis),
+            yields_to: credentials.yields_to.map_or(0, |cluster| cluster.0),
+            new_for_ms: credentials.new_for.map(to_millis),
+            created_ms: credentials.created_ms,
+            replaces: credentials.replaces.iter().map(|member| member.0).collect(),
         }))
     }
 

@@ -48,10 +48,15 @@ struct Nesting {
     is_escaped: bool,
 }
 
+/// The greatest length of one message in JSON.
+pub(super) fn limit_text(request_bytes_max: usize) -> usize {
+    (request_bytes_max + GRPC_OVERHEAD_BYTES) * TEXT_BYTES_PER_MESSAGE_BYTE
+}
+
 impl Messages {
     /// Reads messages of type `descriptor`.
     pub(super) fn new(body: HttpBody, descriptor: MessageDescriptor, request_bytes_max: usize) -> Self {
-        let text_bytes_max = (request_bytes_max + GRPC_OVERHEAD_BYTES) * TEXT_BYTES_PER_MESSAGE_BYTE;
+        let text_bytes_max = limit_text(request_bytes_max);
         Self { body, descriptor, text_bytes_max, buffer: BytesMut::new(), nesting: Nesting::default(), ended: false }
     }
 

@@ -12,8 +12,7 @@ mod json;
 mod request;
 mod response;
 mod routes;
-
-use std::time::Duration;
+mod websocket;
 
 use axum::body::Body as HttpBody;
 use axum::response::Response;
@@ -27,6 +26,7 @@ use tonic::{Status, Streaming};
 use tower::util::{BoxCloneSyncService, MapErr};
 
 use self::body::{Messages, Unreadable};
+use crate::grpc::timeout::read_timeout;
 use crate::http::plain;
 use crate::limits::SHORT_JSON_BYTES_MAX;
 use crate::offload::{Lane, offload};
@@ -46,13 +46,22 @@ pub(super) async fn answer(
     request: http::Request<HttpBody>,
     request_bytes_max: usize,
 ) -> Response {
+    match routes::find(request.uri().path()) {
+        Some((_, method)) if request.method() == Method::GET && websocket::is_requested(request.headers()) => {
+            websocket::accept(service, request, !method.is_client_streaming(), request_bytes_max)
+        }
+        _ => answer_post(service, request, request_bytes_max).await,
+    }
+}
+
+async fn answer_post(service: GrpcService, request: http::Request<HttpBody>, request_bytes_max: usize) -> Response {
     let Some((path, method)) = routes::find(request.uri().path()) else {
         return plain(StatusCode::NOT_FOUND, "Not Found\n");
     };
     if request.method() != Method::POST {
         return plain(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");
     }
-    let deadline = match timeout(request.headers()) {
+    let deadline = match read_timeout(request.headers()) {
         Ok(timeout) => timeout.map(|timeout| Instant::now() + timeout),
         Err(status) => return response::failure(&status),
     };
@@ -171,26 +180,6 @@ fn metadata(headers: &HeaderMap) -> HeaderMap {
         }
     }
     out
-}
-
-/// Parses a header like `Grpc-Timeout: 500m`.
-fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, Status> {
-    let Some(value) = headers.get("grpc-timeout") else { return Ok(None) };
-    let text = String::from_utf8_lossy(value.as_bytes());
-    let wrong = || Status::invalid_argument(format!("invalid grpc-timeout: {text}"));
-    let (digits, unit) = text.split_at_checked(text.len().saturating_sub(1)).ok_or_else(wrong)?;
-    let amount: u64 = digits.parse().map_err(|_| wrong())?;
-    let duration = match unit {
-        "H" => Duration::from_secs(amount.saturating_mul(3600)),
-        "M" => Duration::from_secs(amount.saturating_mul(60)),
-        "S" => Duration::from_secs(amount),
-        "m" => Duration::from_millis(amount),
-        "u" => Duration::from_micros(amount),
-        "n" => Duration::from_nanos(amount),
-        _ => return Err(wrong()),
-    };
-    // One year at most, so that adding it to the clock cannot overflow.
-    Ok(Some(duration.min(Duration::from_secs(365 * 86_400))))
 }
 
 async fn within<T>(deadline: Option<Instant>, work: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use eyrie_api::peer::MembersRequest;
-use eyrie_cluster::rivals::{Availability, Contact, OtherStore};
+use eyrie_cluster::rivals::{Contact, Credentials, OtherStore};
 use eyrie_cluster::roster::Mismatch;
-use eyrie_state::ClusterId;
+use eyrie_state::{ClusterId, MemberId};
 use futures::future::join_all;
 use serde::Deserialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -14,6 +14,8 @@ use tokio::time::timeout;
 use super::{connect, join, roster};
 use crate::node::MemberState;
 
+/// The revision of a store in which no key was ever written.
+pub(super) const FIRST_REVISION: i64 = 1;
 /// How long a check waits for an address that does not answer.
 const ANSWER_LIMIT: Duration = Duration::from_secs(1);
 /// Room for etcd's list of dozens of members.
@@ -43,55 +45,22 @@ pub(super) async fn find(shared: &MemberState, url: String, contact: Contact) ->
     let cluster = ClusterId(answer.cluster);
     let compared = answer.roster.as_ref().map(|peer| shared.peers.roster.get().compare(&roster::from_wire(peer)));
     let is_other = cluster != shared.identity.cluster || compared == Some(Err(Mismatch::OtherFounding));
-    let availability = match answer.leader {
-        0 => Availability::NoQuorum,
-        _ if answer.holds_back => Availability::HoldsBack,
-        _ => Availability::Serves,
+    let credentials = Credentials {
+        quorum_age: (answer.leader != 0).then(|| Duration::from_millis(answer.quorum_age_ms)),
+        new_for: answer.new_for_ms.map(Duration::from_millis),
+        is_empty: answer.revision <= FIRST_REVISION,
+        yields_to: (answer.yields_to != 0).then_some(ClusterId(answer.yields_to)),
+        created_ms: answer.created_ms,
+        replaces: answer.replaces.into_iter().map(MemberId).collect(),
     };
-    let unopposed_for = Duration::from_millis(answer.unopposed_ms);
-    let yields = answer.stored_rival == shared.identity.cluster.0;
-    is_other.then_some(OtherStore { url, cluster, contact, availability, unopposed_for, is_etcd: false, yields })
-}
-
-/// What the connected members of this member's own cluster know.
-pub(super) struct OwnCluster {
-    /// The longest time for which one of them has run without holding back.
-    pub(super) unopposed_for: Duration,
-    /// The rival that one of them has stored.
-    pub(super) rival: Option<ClusterId>,
-}
-
-/// `None` if no member has answered.
-pub(super) async fn ask_own_cluster(shared: &MemberState) -> Option<OwnCluster> {
-    let links = shared.peers.links();
-    let urls: Vec<String> =
-        links.iter().filter(|link| link.connected_for().is_some()).flat_map(|link| link.urls()).collect();
-    let request = MembersRequest::default();
-    let asking = timeout(ANSWER_LIMIT, join::introduce_to(&shared.peers.dialer, &urls, &request));
-
-    let mut answers = asking.await.map(|(answers, _)| answers).unwrap_or_default();
-    answers.retain(|answer| answer.cluster == shared.identity.cluster.0);
-    let serving = answers.iter().filter(|answer| !answer.holds_back);
-    (!answers.is_empty()).then(|| OwnCluster {
-        unopposed_for: Duration::from_millis(serving.map(|answer| answer.unopposed_ms).max().unwrap_or(0)),
-        rival: answers.iter().map(|answer| answer.stored_rival).find(|rival| *rival != 0).map(ClusterId),
-    })
+    is_other.then_some(OtherStore { url, cluster, contact, credentials })
 }
 
 async fn find_etcd(shared: &MemberState, url: String, contact: Contact) -> Option<OtherStore> {
     // an etcd with the same ID is being adopted, member by member
     let (cluster, members) = ask_etcd(shared, &url).await.filter(|(cluster, _)| *cluster != shared.identity.cluster)?;
     let has_quorum = has_running_majority(shared, cluster, &members).await;
-    let availability = if has_quorum { Availability::Serves } else { Availability::NoQuorum };
-    Some(OtherStore {
-        url,
-        cluster,
-        contact,
-        availability,
-        unopposed_for: Duration::ZERO,
-        is_etcd: true,
-        yields: false,
-    })
+    Some(OtherStore { url, cluster, contact, credentials: Credentials::of_etcd(has_quorum) })
 }
 
 /// Whether a majority of an etcd's voters runs. This works with every release, and also during an election.

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use eyrie_cluster::rivals::{Availability, Contact, OtherStore, RivalGuard};
-use eyrie_state::ClusterId;
+use eyrie_cluster::rivals::{Arrival, Block, Contact, Credentials, Origin, OtherStore, OwnStore, Reason, RivalGuard};
+use eyrie_disk::datadir::DirOrigin;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use super::other_store;
 use crate::lifecycle::Phase;
 use crate::node::MemberState;
+use crate::types::DurableState;
 use crate::{log_error, log_info, log_warn};
 
 /// Pause between checks while a rival is likely.
@@ -26,21 +27,40 @@ const CALLER_KEPT_FOR: Duration = Duration::from_secs(10);
 const CALLER_URLS_MAX: usize = 16;
 
 /// Whether this member holds back for another store.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Rival {
+    guard: Mutex<RivalGuard>,
+    /// Whether the member has applied its whole log, so that its revision is current.
+    has_started: AtomicBool,
+    /// Whether `guard` has a block, for the path of each call.
     is_seen: AtomicBool,
     /// A copy of `is_seen` that streams can wait for.
     changes: watch::Sender<bool>,
-    /// When this member last held back, by its clock.
-    last_seen_at: Mutex<Duration>,
-    /// How long its cluster had served when this member's clock began. A restart of one member does not make it a new store.
-    head_start: Mutex<Duration>,
     /// The peer URLs of rejected callers, with the time of the last call.
     callers: Mutex<BTreeMap<String, Instant>>,
     new_caller: Notify,
 }
 
 impl Rival {
+    pub(crate) fn new(origin: &DirOrigin, arrival: Arrival, state: &DurableState) -> Self {
+        let DirOrigin { created_ms, began_empty, replaces } = origin.clone();
+        let origin = Origin { created_ms, began_empty: began_empty == Some(true), replaces };
+        // a member publishes its client URLs at its first start
+        let is_first_start = state.members().all(|member| member.client_urls.is_empty());
+        let own = OwnStore { members: state.members().map(|member| member.id).collect(), ..OwnStore::default() };
+
+        let guard = RivalGuard::new(origin, is_first_start, arrival, &own);
+        let is_seen = guard.block().is_some();
+        Self {
+            guard: Mutex::new(guard),
+            has_started: AtomicBool::new(false),
+            is_seen: AtomicBool::new(is_seen),
+            changes: watch::Sender::new(is_seen),
+            callers: Mutex::default(),
+            new_caller: Notify::new(),
+        }
+    }
+
     pub(crate) fn is_seen(&self) -> bool {
         self.is_seen.load(Ordering::Acquire)
     }
@@ -51,16 +71,6 @@ impl Rival {
         async move {
             // An error means that the member has ended.
             let _ = changes.wait_for(|is_seen| *is_seen).await;
-        }
-    }
-
-    /// How long this member, and its cluster before it, has run without holding back.
-    pub(crate) fn absent_for(&self, now: Duration) -> Duration {
-        let last_seen_at = *self.last_seen_at.lock();
-        if last_seen_at.is_zero() {
-            now.saturating_add(*self.head_start.lock())
-        } else {
-            now.saturating_sub(last_seen_at)
         }
     }
 
@@ -75,13 +85,9 @@ impl Rival {
         }
     }
 
-    /// Stores the result of a check, and returns that of the one before.
-    fn replace(&self, is_seen: bool, now: Duration) -> bool {
-        if is_seen {
-            *self.last_seen_at.lock() = now;
-        }
+    fn set_seen(&self, is_seen: bool) {
         self.changes.send_if_modified(|copy| std::mem::replace(copy, is_seen) != is_seen);
-        self.is_seen.swap(is_seen, Ordering::AcqRel)
+        self.is_seen.store(is_seen, Ordering::Release);
     }
 
     fn list_callers(&self) -> Vec<String> {
@@ -94,15 +100,15 @@ impl Rival {
 /// The checks of one member. They move it to [`Phase::Serving`] once it has no rival.
 pub(crate) struct RivalCheck<'a> {
     shared: &'a MemberState,
-    guard: RivalGuard,
+    /// The reason of the block that the log has reported.
+    logged: Option<Reason>,
     /// The peer URLs at which the last check found another store.
     reported: BTreeSet<String>,
 }
 
 impl<'a> RivalCheck<'a> {
-    pub(crate) fn new(shared: &'a MemberState, has_run_before: bool) -> Self {
-        let guard = RivalGuard::new(has_run_before, shared.peers.roster.rival());
-        Self { shared, guard, reported: BTreeSet::new() }
+    pub(crate) fn new(shared: &'a MemberState) -> Self {
+        Self { shared, logged: None, reported: BTreeSet::new() }
     }
 
     /// Checks while `start` waits for a quorum, which keeps clients away from the beginning, and once afterwards.
@@ -120,32 +126,18 @@ impl<'a> RivalCheck<'a> {
         };
         tokio::join!(starting, checking);
 
+        self.shared.rival.has_started.store(true, Ordering::Release);
         self.check_and_serve().await;
     }
 
     /// Checks until dropped.
     pub(crate) async fn keep_checking(mut self) {
-        // Of two stores that start at the same time, at least one now sees that the other serves.
-        self.check_and_serve().await;
-        self.guard.finish_start(list_addresses(self.shared).into_keys().collect(), self.shared.clock.now());
-
-        let mut has_heard_peers = false;
         loop {
-            has_heard_peers = has_heard_peers || self.learn_from_peers().await;
-            let pause = if self.guard.is_active(self.shared.clock.now()) { CHECK_PAUSE } else { IDLE_CHECK_PAUSE };
+            let is_active = self.shared.rival.guard.lock().is_active(self.shared.clock.now());
+            let pause = if is_active { CHECK_PAUSE } else { IDLE_CHECK_PAUSE };
             let _ = timeout(pause, self.shared.rival.new_caller.notified()).await;
             self.check_and_serve().await;
         }
-    }
-
-    /// Returns whether a member of this cluster has answered.
-    async fn learn_from_peers(&mut self) -> bool {
-        let Some(own) = other_store::ask_own_cluster(self.shared).await else { return false };
-        *self.shared.rival.head_start.lock() = own.unopposed_for.saturating_sub(self.shared.clock.now());
-        if let Some(rival) = own.rival {
-            self.guard.learn_of(rival);
-        }
-        true
     }
 
     async fn check_and_serve(&mut self) {
@@ -157,40 +149,65 @@ impl<'a> RivalCheck<'a> {
 
     async fn check(&mut self) {
         let shared = self.shared;
+        let credentials = present_credentials(shared);
         let requests = list_addresses(shared).into_iter().map(|(url, contact)| other_store::find(shared, url, contact));
         let stores: Vec<OtherStore> = join_all(requests).await.into_iter().flatten().collect();
 
-        let remembered = self.guard.remembered();
-        let rival = self.guard.update(&stores, shared.clock.now());
-        let was_seen = shared.rival.replace(rival.is_some(), shared.clock.now());
-        match rival {
-            Some(rival) if !was_seen => log_rival(shared, rival),
-            None if was_seen => {
+        let own = describe_own_store(shared);
+        let mut guard = shared.rival.guard.lock();
+        let earlier = guard.arrival();
+        guard.update(&own, &credentials, &stores, shared.clock.now());
+        let (block, arrival) = (guard.block().cloned(), guard.arrival());
+        drop(guard);
+
+        shared.rival.set_seen(block.is_some());
+        if arrival != earlier {
+            store_arrival(shared, arrival);
+        }
+        self.report(block, &stores);
+    }
+
+    fn report(&mut self, block: Option<Block>, stores: &[OtherStore]) {
+        let logged = std::mem::replace(&mut self.logged, block.as_ref().map(|block| block.reason));
+        match &block {
+            Some(block) if logged != Some(block.reason) => log_block(self.shared, block),
+            Some(_) => {}
+            None if logged.is_some() => {
                 log_info!("the other store no longer serves at an address of this cluster; this member serves now")
             }
-            _ => {}
-        }
-        if rival.is_none() {
-            stores.iter().filter(|store| !self.reported.contains(&store.url)).for_each(log_other_store);
+            None => stores.iter().filter(|store| !self.reported.contains(&store.url)).for_each(log_other_store),
         }
 
-        let urls: BTreeSet<String> = stores.iter().chain(rival).map(|store| store.url.clone()).collect();
+        let urls: BTreeSet<String> =
+            stores.iter().map(|store| store.url.clone()).chain(block.and_then(|block| block.url)).collect();
         if urls != self.reported {
-            shared.metrics.network.set_other_stores(urls.iter().map(String::as_str));
+            self.shared.metrics.network.set_other_stores(urls.iter().map(String::as_str));
             self.reported = urls;
-        }
-
-        if self.guard.remembered() != remembered {
-            store_rival(shared, self.guard.remembered());
         }
     }
 }
 
+/// What this member tells other stores about its own.
+pub(crate) fn present_credentials(shared: &MemberState) -> Credentials {
+    let own = describe_own_store(shared);
+    shared.rival.guard.lock().observe(&own, shared.clock.now())
+}
+
+fn describe_own_store(shared: &MemberState) -> OwnStore {
+    let has_started = shared.rival.has_started.load(Ordering::Acquire);
+    let state = shared.state.read();
+    OwnStore {
+        has_leader: shared.progress.raft_status().leader != 0,
+        is_empty: has_started && state.revision().0 <= other_store::FIRST_REVISION,
+        members: state.members().map(|member| member.id).collect(),
+    }
+}
+
 /// Writes in the background, so that a disk that hangs does not stop the checks.
-fn store_rival(shared: &MemberState, rival: Option<ClusterId>) {
+fn store_arrival(shared: &MemberState, arrival: Arrival) {
     let roster = shared.peers.roster.clone();
     tokio::task::spawn_blocking(move || {
-        if let Err(error) = roster.set_rival(rival) {
+        if let Err(error) = roster.set_arrival(arrival) {
             log_warn!(
                 "cannot record on disk which other store blocks this member. Before you restart this member, stop the \
                  wrong store",
@@ -202,25 +219,44 @@ fn store_rival(shared: &MemberState, rival: Option<ClusterId>) {
 
 /// The peer URLs at which another store may run: those of rejected callers, and of members that are not connected.
 fn list_addresses(shared: &MemberState) -> BTreeMap<String, Contact> {
-    let links = shared.peers.links();
-    let contact = if links.is_empty() { Contact::CallsSingleMember } else { Contact::CallsCluster };
-    let mut addresses: BTreeMap<_, _> = shared.rival.list_callers().into_iter().map(|url| (url, contact)).collect();
-
-    for link in links.iter().filter(|link| link.connected_for().is_none()) {
+    let mut addresses: BTreeMap<_, _> =
+        shared.rival.list_callers().into_iter().map(|url| (url, Contact::Calls)).collect();
+    for link in shared.peers.links().iter().filter(|link| link.connected_for().is_none()) {
         addresses.extend(link.urls().into_iter().map(|url| (url, Contact::AtMemberAddress)));
     }
     addresses
 }
 
-fn log_rival(shared: &MemberState, rival: &OtherStore) {
+fn log_block(shared: &MemberState, block: &Block) {
+    let (why, next) = match block.reason {
+        Reason::Replaced => (
+            "the other store was restored to replace this cluster",
+            "stop the members of this cluster, and move their data directories away. If the restore was a mistake, stop \
+             the other store instead: this member then serves within ten minutes, or when you restart it",
+        ),
+        Reason::Empty => (
+            "the other store has data, and this store is empty",
+            "check --initial-cluster. If the address no longer belongs to this cluster, run etcdctl member remove or \
+             etcdctl member update",
+        ),
+        Reason::Late => (
+            "this store was created while the other store was running, at the address of one of its members",
+            "to repair that member, stop this one, move its data directory away, and add it to the other store (etcdctl \
+             member add). To replace the other store, stop all its members: this member then serves within ten minutes",
+        ),
+        Reason::LateAndEmpty => (
+            "this store was created empty, at the address of a member of a store with data. It never serves again, since \
+             Milvus deletes its objects on an empty store",
+            "stop this member, and move its data directory away. Then add it to the other store \
+             (docs/guides/replace-a-member.md). If you do want an empty store, stop the other store before the next start",
+        ),
+    };
     log_error!(
-        "another store runs at an address of this cluster, so this member does not serve; no data was changed. Check \
-         which store has your data: etcdctl --endpoints=ONE_MEMBER get --prefix --keys-only --consistency=s \"\". Stop \
-         the members of the wrong store, and move their data directories away. This member serves within ten minutes \
-         after the other store has stopped, or when you restart this member. If the address no longer belongs to this \
-         cluster, run etcdctl member remove or etcdctl member update",
-        "peer-url" = &rival.url,
-        "its-cluster-id" = &format!("{:x}", rival.cluster.0),
+        "another store runs at an address of this cluster, so this member does not serve; no data was changed",
+        "why" = why,
+        "next" = next,
+        "peer-url" = block.url.as_deref().unwrap_or("not known since the restart"),
+        "its-cluster-id" = &format!("{:x}", block.cluster.0),
         "cluster-id" = &format!("{:x}", shared.identity.cluster.0)
     );
 }
@@ -228,27 +264,10 @@ fn log_rival(shared: &MemberState, rival: &OtherStore) {
 fn log_other_store(store: &OtherStore) {
     log_warn!(
         "a member of another store shares an address with this cluster. This member continues to serve, and no data \
-         was changed. If the other member is no longer needed, stop it, and move its data directory away",
+         was changed. Clients may reach either store. Check which one has your data: etcdctl --endpoints=ONE_MEMBER get \
+         --prefix --keys-only --consistency=s \"\". Stop the members of the wrong store, and move their data directories away",
         "peer-url" = &store.url,
         "its-cluster-id" = &format!("{:x}", store.cluster.0),
-        "has-quorum" = &(store.availability != Availability::NoQuorum).to_string()
+        "has-quorum" = &store.credentials.quorum_age.is_some().to_string()
     );
-}
-
-#[cfg(test)]
-mod tests {
-    use std::task::{Context, Waker};
-
-    use super::*;
-
-    #[test]
-    fn a_rival_ends_the_wait_of_streams_and_the_time_without_one() {
-        let rival = Rival::default();
-        let mut waiting = Box::pin(rival.wait_until_seen());
-        for (is_seen, absent_secs) in [(false, 9), (true, 4)] {
-            rival.replace(is_seen, Duration::from_secs(5));
-            assert_eq!(waiting.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready(), is_seen);
-            assert_eq!(rival.absent_for(Duration::from_secs(9)).as_secs(), absent_secs);
-        }
-    }
 }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use eyrie_api::peer as wire;
 use eyrie_cluster::Roster;
+use eyrie_cluster::rivals::Arrival;
 use eyrie_cluster::roster::{Mark, Marks, Stage};
 use eyrie_disk::datadir::PeersFile;
 use eyrie_state::{ClusterId, MemberId};
@@ -25,7 +26,7 @@ pub(crate) struct StoredRoster {
 struct Current {
     roster: Roster,
     peer_urls: PeerUrls,
-    rival: Option<ClusterId>,
+    arrival: Arrival,
     /// The file has this member's mark.
     is_stored: bool,
     /// The file has everything.
@@ -44,13 +45,17 @@ impl StoredRoster {
                 let mut roster = from_file(&file);
                 roster.catch_up(&first);
                 let is_up_to_date = roster == from_file(&file);
-                let rival = file.rival.map(ClusterId);
-                Current { roster, peer_urls: file.peer_urls, rival, is_stored: true, is_up_to_date }
+                let arrival = match file.yields_to {
+                    Some(cluster) => Arrival::Late(ClusterId(cluster)),
+                    None if file.has_yielded => Arrival::Settled,
+                    None => Arrival::Alone,
+                };
+                Current { roster, peer_urls: file.peer_urls, arrival, is_stored: true, is_up_to_date }
             }
             None => Current {
                 roster: first,
                 peer_urls: PeerUrls::new(),
-                rival: None,
+                arrival: Arrival::Alone,
                 is_stored: false,
                 is_up_to_date: false,
             },
@@ -91,17 +96,17 @@ impl StoredRoster {
         self.store(|current| change(&mut current.roster))
     }
 
-    /// The cluster for which this member holds back also after a restart.
-    pub(crate) fn rival(&self) -> Option<ClusterId> {
-        self.current.lock().rival
+    /// Whether this store was created at an address of a running store.
+    pub(crate) fn arrival(&self) -> Arrival {
+        self.current.lock().arrival
     }
 
-    /// Stores that cluster.
+    /// Stores that.
     ///
     /// # Errors
     /// The file cannot be written.
-    pub(crate) fn set_rival(&self, rival: Option<ClusterId>) -> Result<(), eyrie_disk::Error> {
-        self.store(|current| current.rival = rival)
+    pub(crate) fn set_arrival(&self, arrival: Arrival) -> Result<(), eyrie_disk::Error> {
+        self.store(|current| current.arrival = arrival)
     }
 
     fn store<R>(&self, change: impl FnOnce(&mut Current) -> R) -> Result<R, eyrie_disk::Error> {
@@ -158,7 +163,7 @@ pub(crate) fn from_wire(roster: &wire::Roster) -> Roster {
     }
 }
 
-fn to_file(Current { roster, peer_urls, rival, .. }: &Current) -> PeersFile {
+fn to_file(Current { roster, peer_urls, arrival, .. }: &Current) -> PeersFile {
     let marks = |marks: &Marks| marks.iter().map(|(id, mark)| (id.0, mark.0)).collect();
     PeersFile {
         member: roster.own.0,
@@ -169,7 +174,8 @@ fn to_file(Current { roster, peer_urls, rival, .. }: &Current) -> PeersFile {
         fork: roster.fork,
         predates_marks: roster.predates_marks,
         peer_urls: peer_urls.clone(),
-        rival: rival.map(|cluster| cluster.0),
+        yields_to: if let Arrival::Late(cluster) = arrival { Some(cluster.0) } else { None },
+        has_yielded: *arrival == Arrival::Settled,
     }
 }
 

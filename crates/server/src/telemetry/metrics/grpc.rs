@@ -21,6 +21,7 @@ use prometheus::{Histogram, IntCounter, IntCounterVec, Registry};
 use prost::Message as _;
 use tower::Service;
 
+use crate::grpc::timeout::read_timeout;
 use crate::telemetry::metrics::register;
 
 /// Names of gRPC codes as in Go, by number.
@@ -45,6 +46,7 @@ const CODES: [&str; 17] = [
 ];
 const CANCELED: usize = 1;
 const UNKNOWN: usize = 2;
+const DEADLINE_EXCEEDED: usize = 4;
 
 /// Maximum number of client versions with a label of their own, so that clients cannot create unlimited labels.
 const CLIENT_VERSIONS_MAX: usize = 32;
@@ -144,10 +146,13 @@ impl GrpcStats {
         let version = value.and_then(|value| value.to_str().ok());
         self.count_client(version.unwrap_or("unknown"), stream);
         let is_text = |value: &HeaderValue| std::str::from_utf8(value.as_bytes()).is_ok();
+        let timeout = if stream { None } else { read_timeout(headers).unwrap_or_default() };
         RunningCall {
             stats: self.clone(),
             at,
             begun: method.times.is_some().then(Instant::now),
+            // the client's clock has started earlier, by the time that the request has taken to get here
+            expires: timeout.map(|timeout| Instant::now() + timeout - timeout / 10),
             has_invalid_client_version: version.is_none() && !value.is_none_or(is_text),
             done: false,
         }
@@ -208,11 +213,13 @@ impl MethodStats {
     }
 }
 
-/// A running call. If dropped before its status is known, it counts as cancelled.
+/// A running call. If dropped before its status is known, it counts as cancelled, or as having exceeded its deadline.
 pub(crate) struct RunningCall {
     stats: Arc<GrpcStats>,
     at: usize,
     begun: Option<Instant>,
+    /// From when on a client that leaves has reached its deadline.
+    expires: Option<Instant>,
     /// The client's version in the metadata is not UTF-8.
     pub(crate) has_invalid_client_version: bool,
     done: bool,
@@ -246,7 +253,10 @@ impl RunningCall {
 
 impl Drop for RunningCall {
     fn drop(&mut self) {
-        self.end(CANCELED);
+        if !self.done {
+            let has_expired = self.expires.is_some_and(|expires| Instant::now() >= expires);
+            self.end(if has_expired { DEADLINE_EXCEEDED } else { CANCELED });
+        }
     }
 }
 

@@ -37,6 +37,11 @@ metric_group! {
             "etcd_server_slow_apply_total",
             "The total number of slow apply requests (likely overloaded from slow disk).",
         );
+        /// 1 while this member refuses all writes.
+        pub refuses_writes: IntGauge = gauge(
+            "eyrie_refuses_writes",
+            "1 while this member refuses writes: because of an alarm, a full disk, or another store at its address.",
+        );
         /// Members with corrupt data that were replaced.
         pub members_replaced: IntCounter =
             counter("eyrie_members_replaced_total", "Members with corrupt data that this leader has replaced.");
