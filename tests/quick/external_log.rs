@@ -54,6 +54,31 @@ fn a_directory_keeps_its_log_when_either_is_moved() -> Result<()> {
     serves("data", None)
 }
 
+#[test]
+fn no_link_and_no_move_gives_a_copy_the_log_of_its_original() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let refuses = |data, log| -> Result<()> {
+        let (status, said) = describe(dir.path(), data, log)?.run_to_end(TIMEOUT)?;
+        ensure!(!status.success() && said.contains("the data directory"), "{data}: {said}");
+        Ok(())
+    };
+    let shell = |line| run(dir.path(), &["sh", "-c", line]);
+
+    create_live(dir.path())?;
+    shell("cp -a live/data copy && cp -al live/wal linked")?;
+    refuses("copy", Some("linked"))?;
+    shell("mv live/data moved")?;
+    refuses("copy", None)?;
+
+    describe(dir.path(), "plain", None)?.start()?.stop()?;
+    shell("cp -a plain bare && rm -r bare/wal")?;
+    refuses("bare", Some("plain/wal"))?;
+    shell("mv plain/wal disk && ln -s ../disk plain/wal")?;
+    describe(dir.path(), "plain", None)?.start()?.stop()?;
+    shell("cp -a plain with-link")?;
+    refuses("with-link", None)
+}
+
 /// A stopped store in `live/data` and `live/wal`, with one key.
 fn create_live(dir: &Path) -> Result<Setup> {
     let live = describe(dir, "live/data", Some("live/wal"))?;

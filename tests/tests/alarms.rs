@@ -280,12 +280,11 @@ fn large_loss_is_a_warning_until_it_is_acknowledged() -> Result<()> {
 #[test]
 fn source_that_comes_back_empty_is_critical_until_it_is_restored() -> Result<()> {
     let mut world = World::start()?;
-    let point = "--timeline 1 --at latest";
     world.milvus.start_store_on("empty")?;
     world.logged("new_snapshot")?;
-    ensure!(world.alarm("source_emptied", 503)?["advice"].to_string().contains(point));
+    ensure!(world.alarm("source_emptied", 503)?["advice"].to_string().contains("`eyrie recover"));
 
-    world.milvus.backup_ok(&format!("restore {point} --metadata-only --data-dir restored"))?;
+    world.milvus.backup_ok("restore --metadata-only --data-dir restored")?;
     world.milvus.start_store_on("restored")?;
     world.protected()
 }

@@ -146,7 +146,7 @@ fn the_point_before_an_emptied_source_is_the_end_of_its_timeline() -> Result<()>
     milvus.start_store_on("empty")?;
     let take = milvus.backup_ok("take")?;
     assert_says!(take, "end_of_timeline", end, 1);
-    ensure!(take.contains("--timeline 1 --at latest\n"), "{take}");
+    ensure!(take.contains("`eyrie recover --config eyrie.yaml`"), "{take}");
     Ok(())
 }
 
@@ -415,7 +415,11 @@ fn check_fails_on_an_old_point_a_large_loss_and_an_unreadable_archive() -> Resul
     }
     milvus.backup_ok("take")?;
     let check = milvus.backup("check")?;
-    ensure!(check.code == 1 && check.text.contains(&format!("--timeline 1 --at {before_loss}\n")), "{check:?}");
+    ensure!(
+        check.code == 1
+            && check.text.contains(&format!("recover --timeline 1 --at {before_loss} --config eyrie.yaml`")),
+        "{check:?}"
+    );
 
     milvus.configure("retention: { keep-before-loss: false }")?;
     milvus.backup_ok("check").map(drop)

@@ -47,7 +47,7 @@ fn a_removed_member_says_so_and_stays_out() -> Verdict {
 }
 
 #[test]
-fn one_restored_directory_for_all_is_refused_and_one_each_is_a_cluster() -> Verdict {
+fn one_restored_directory_for_each_member_is_a_cluster() -> Verdict {
     Ok(restore_each()?)
 }
 
@@ -342,15 +342,7 @@ fn restore_each() -> Result<()> {
         ensure!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
         Ok(())
     };
-    restore(&setups[0])?;
-    let copied = std::process::Command::new("cp").arg("-r").arg(&setups[0].data).arg(&setups[1].data).status()?;
-    ensure!(copied.success());
-    let (status, log) = setups[1].run_to_end(LIMIT)?;
-    let command = format!("eyrie utl snapshot restore SNAPSHOT --name {} --initial-cluster", setups[1].name);
-    ensure!(!status.success() && log.contains(&command), "{log}");
-    std::fs::remove_dir_all(&setups[1].data)?;
-    restore(&setups[1])?;
-    restore(&setups[2])?;
+    setups.iter().try_for_each(restore)?;
     let mut members = setups.iter().map(|setup| setup.spawn()).collect::<Result<Vec<_>>>()?;
     for member in &mut members {
         member.wait_ready()?;

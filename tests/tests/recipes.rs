@@ -57,7 +57,6 @@ fn a_snapshot_of_all_endpoints_is_restored_once_and_copied_to_the_other_members(
     ensure!(endpoints[1..].iter().any(|endpoint| said.contains(&format!("the snapshot of {endpoint}"))), "{said}");
 
     cluster.members[1].kill9()?;
-    retry(LIMIT, || (cluster.members[2].caller()?.status()?.leader == 0).then_some(()).context("a leader"))?;
     let refusal =
         save_from(&endpoints, &dir.path().join("stale.db")).err().context("a member without a leader was saved")?;
     ensure!(refusal.to_string().contains("no member is healthy"), "{refusal}");

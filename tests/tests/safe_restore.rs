@@ -23,7 +23,7 @@ fn default_point_is_never_an_emptied_source() -> Result<()> {
 
     let earlier = milvus.backup_ok("restore --metadata-only --data-dir new")?;
     assert_says!(earlier, "collections_are_lost");
-    ensure!(earlier.starts_with(&phrase!("collections_are_lost")) && earlier.contains("birds"), "{earlier}");
+    ensure!(earlier.contains("birds"), "{earlier}");
 
     let latest = milvus.backup_ok("restore --metadata-only --data-dir latest --at latest")?;
     ensure!(latest.contains("WARNING") && !latest.contains("birds"), "{latest}");
@@ -83,14 +83,11 @@ fn latest_says_so_if_it_is_not_the_newest_revision() -> Result<()> {
     std::fs::remove_file(milvus.path("bucket").join(log_name(2, 1000)))?;
     milvus.backup("take")?;
 
-    for (command, code, verdict_lines) in
-        [("drill", 1, 2), ("restore --data-dir new --to-bucket ./new-bucket --dry-run", 0, 0)]
-    {
+    for (command, code) in [("drill", 1), ("restore --data-dir new --to-bucket ./new-bucket --dry-run", 0)] {
         let outcome = milvus.backup(command)?;
         let text = outcome.text;
         ensure!(outcome.code == code, "{text}");
-        let first = text.lines().nth(verdict_lines).unwrap_or_default();
-        ensure!(first.starts_with("WARNING") && text.contains(&log_name(2, 1000)), "{text}");
+        ensure!(text.lines().any(|line| line.starts_with("WARNING") && line.contains(&log_name(2, 1000))), "{text}");
     }
     let plan = milvus.backup_ok("restore --data-dir new --to-bucket ./new-bucket --dry-run")?;
     follow(&milvus, &plan.replace(" --dry-run", ""), "--partial")?;

@@ -96,7 +96,7 @@ fn every_command_and_flag_works() -> Verdict {
 
 /// Lines that must succeed, in one folder, one after another; with them every flag of every help page is used. `=` stands before
 /// what the output must hold, and `json` says that it is JSON.
-const WORKING: [(&str, &str); 33] = [
+const WORKING: [(&str, &str); 34] = [
     ("version -w json", "=API version: 3.7"),
     ("completion powershell", "=Register-ArgumentCompleter"),
     ("snapshot status up.db", "=, 32, 19, "),
@@ -133,6 +133,7 @@ const WORKING: [(&str, &str); 33] = [
     ("migrate --data-dir etcd --target-version=3.5 --force", ""),
     ("migrate --data-dir apart --wal-dir apart-log --target-version 3.6", ""),
     ("rescue etcd --to s0 --dry-run --exact-only --bucket ./full --bucket-root files", "=revision 47"),
+    ("rescue etcd --to s3 --data-dir-format etcd", "=etcd --data-dir s3"),
     ("rescue apart --from-wal-dir apart-log --to s1 --uncommitted -w json", "json"),
     (
         "rescue etcd --to s2 --name b --initial-cluster a=http://127.0.0.1:1,b=http://127.0.0.1:2 \

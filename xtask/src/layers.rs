@@ -119,7 +119,19 @@ const SERVER_ORDER: &[&[&str]] = &[
     &["watch", "lease", "auth"],
     &["tls"],
     &["telemetry"],
-    &["convert", "ports", "socket", "errors", "config", "limits", "lifecycle", "offload", "request_body", "types"],
+    &[
+        "convert",
+        "ports",
+        "socket",
+        "errors",
+        "config",
+        "limits",
+        "lifecycle",
+        "offload",
+        "request_body",
+        "request_timeout",
+        "types",
+    ],
 ];
 const SERVER_EXPORTS: &[(&str, &str)] = &[
     ("log", "telemetry"),

@@ -22,14 +22,14 @@ const RELEASE_AFTER_RESTART: Duration = Duration::from_secs(30);
 const RELEASE_AFTER_MAX: Duration = Duration::from_secs(600);
 /// Between the two limits, a rival must be absent for this fraction of the time for which it has blocked this member.
 const RELEASE_DIVISOR: u32 = 10;
-/// How long a late member serves before it stops yielding to the store that was there first.
-const SETTLED_AFTER: Duration = Duration::from_secs(600);
 
 /// How a member's data directory came to be.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Origin {
     /// When it was created or restored, in milliseconds since 1970; 0 if that is not known.
     pub created_ms: u64,
+    /// How long before the member's start that was.
+    pub age: Duration,
     /// Whether it began without data.
     pub began_empty: bool,
     /// The members of the cluster from whose data it was restored.
@@ -44,7 +44,7 @@ pub enum Arrival {
     Alone,
     /// It was, and yields to that store.
     Late(ClusterId),
-    /// It was, but has served for long since. It yields no longer, and replaces no store.
+    /// It was, but has data of its own now. It yields no longer, and replaces no store.
     Settled,
 }
 
@@ -55,6 +55,8 @@ pub struct OwnStore {
     pub has_leader: bool,
     /// Whether it has applied its whole log, and no key was ever written.
     pub is_empty: bool,
+    /// Its revision, once it has applied its whole log.
+    pub revision: Option<i64>,
     /// The members of its cluster.
     pub members: Vec<MemberId>,
 }
@@ -72,6 +74,8 @@ pub struct Credentials {
     pub yields_to: Option<ClusterId>,
     /// As in [`Origin`].
     pub created_ms: u64,
+    /// The time since then, by its own clock; `None` if that is not known.
+    pub age: Option<Duration>,
     /// As in [`Origin`]; empty for a store that came late.
     pub replaces: Vec<MemberId>,
 }
@@ -134,7 +138,8 @@ pub struct RivalGuard {
     /// When the present quorum began, and when it was last seen.
     quorum: Option<(Duration, Duration)>,
     block: Option<Block>,
-    released_at: Duration,
+    /// The revision at which the last block has ended.
+    released_revision: Option<i64>,
 }
 
 impl Credentials {
@@ -147,13 +152,17 @@ impl Credentials {
     fn came_after(&self, other: &Self) -> bool {
         self.new_for.zip(other.quorum_age).is_some_and(|(new_for, quorum_age)| new_for < quorum_age)
     }
+
+    /// Whether `other` has had its quorum since before this store was created, so that nothing had to replace it.
+    fn is_younger_than_quorum(&self, other: &Self) -> bool {
+        self.age.zip(other.quorum_age).is_some_and(|(age, quorum_age)| age < quorum_age)
+    }
 }
 
 impl RivalGuard {
     /// The guard of a member at its start. `is_first_start`: no member of its cluster has served yet.
     pub fn new(origin: Origin, is_first_start: bool, arrival: Arrival, own: &OwnStore) -> Self {
-        let mut guard =
-            Self { origin, is_first_start, arrival, quorum: None, block: None, released_at: Duration::ZERO };
+        let mut guard = Self { origin, is_first_start, arrival, quorum: None, block: None, released_revision: None };
         if let Arrival::Late(cluster) = arrival {
             let reason = guard.explain_lateness(own);
             guard.block =
@@ -174,7 +183,7 @@ impl RivalGuard {
 
     /// Whether a rival is likely enough for frequent checks.
     pub fn is_active(&self, now: Duration) -> bool {
-        now < NEW_FOR || self.block.is_some() || !self.released_at.is_zero()
+        now < NEW_FOR || self.block.is_some() || self.released_revision.is_some()
     }
 
     /// Notes whether the member has a quorum, and returns what it tells other stores.
@@ -189,6 +198,7 @@ impl RivalGuard {
             is_empty: own.is_empty,
             yields_to: if let Arrival::Late(cluster) = self.arrival { Some(cluster) } else { None },
             created_ms: self.origin.created_ms,
+            age: (self.origin.created_ms > 0).then(|| self.origin.age + now),
             replaces: if self.arrival == Arrival::Alone { self.origin.replaces.clone() } else { Vec::new() },
         }
     }
@@ -196,6 +206,11 @@ impl RivalGuard {
     /// Takes the result of one check. `credentials` are this member's, from the beginning of that check.
     pub fn update(&mut self, own: &OwnStore, credentials: &Credentials, stores: &[OtherStore], now: Duration) {
         let is_final = self.block.as_ref().is_some_and(|block| block.reason == Reason::LateAndEmpty);
+        let has_new_data =
+            self.block.is_none() && self.released_revision.is_some() && own.revision > self.released_revision;
+        if has_new_data && self.arrival != Arrival::Alone {
+            self.arrival = Arrival::Settled;
+        }
         let rival = stores.iter().find_map(|store| Some((store, self.judge(own, credentials, store)?)));
 
         if let Some((store, reason)) = rival {
@@ -208,10 +223,15 @@ impl RivalGuard {
             let url = Some(store.url.clone());
             self.block = Some(Block { cluster: store.cluster, url, reason, since, until: now + wait });
         } else if !is_final && self.block.take_if(|block| now >= block.until).is_some() {
-            self.released_at = now;
+            self.released_revision = own.revision.or(Some(0));
         }
 
-        if self.block.is_none() && self.arrival != Arrival::Alone && now >= self.released_at + SETTLED_AFTER {
+        let has_outlived = |store: &OtherStore| {
+            store.contact == Contact::Calls
+                && !store.credentials.is_empty
+                && credentials.is_younger_than_quorum(&store.credentials)
+        };
+        if self.arrival == Arrival::Alone && !self.origin.replaces.is_empty() && stores.iter().any(has_outlived) {
             self.arrival = Arrival::Settled;
         }
     }
@@ -229,7 +249,9 @@ impl RivalGuard {
         }
         other.quorum_age?;
 
-        if store.contact == Contact::Calls && (own.is_empty || credentials.came_after(other)) {
+        if store.contact == Contact::Calls
+            && (own.is_empty || self.arrival == Arrival::Alone && credentials.came_after(other))
+        {
             return Some(self.explain_lateness(own));
         }
         if own.is_empty {
@@ -238,7 +260,8 @@ impl RivalGuard {
         let is_successor =
             other.created_ms > self.origin.created_ms && own.members.iter().any(|id| other.replaces.contains(id));
         let has_taken_address = store.contact == Contact::AtMemberAddress;
-        (is_successor && has_taken_address && !other.came_after(credentials)).then_some(Reason::Replaced)
+        let has_kept_running = other.came_after(credentials) || other.is_younger_than_quorum(credentials);
+        (is_successor && has_taken_address && !has_kept_running).then_some(Reason::Replaced)
     }
 
     fn explain_lateness(&self, own: &OwnStore) -> Reason {

@@ -33,6 +33,7 @@ use crate::{
     Error, ErrorKind, atomic,
     error::RESTORE,
     lock::{self, DirLock, LockFailure},
+    wal::{Wal, WalMeta},
 };
 
 /// The layout version that this release writes.
@@ -127,7 +128,7 @@ pub struct DataDir {
     restore: bool,
     origin: DirOrigin,
     _lock: DirLock,
-    /// Only for an external log.
+    /// `None` until the log has its directory.
     log_lock: Option<LogLock>,
 }
 
@@ -221,13 +222,8 @@ impl DataDir {
         etcd_guard::create(path)?;
         etcd_format::clear_staging(path)?;
         atomic::create_dir(&dir.wal_path).map_err(at("create", &dir.wal_path))?;
-        dir.claim_log()?;
+        dir.log_lock = Some(log_owner::claim(path, &dir.wal_path)?);
         Ok(dir)
-    }
-
-    fn claim_log(&mut self) -> Result<(), Error> {
-        self.log_lock = self.wal_dir.as_deref().map(|log| log_owner::claim(&self.path, log)).transpose()?;
-        Ok(())
     }
 
     /// Notes, until [`DataDir::finish`] stores it, that this store replaces the cluster with these members.
@@ -276,12 +272,27 @@ impl DataDir {
         }
         let wal_path = choose_wal_dir(path, wal_dir, recorded.as_deref())?;
         let earlier = recorded.clone().unwrap_or_else(|| path.join(WAL));
-        let is_moved = !log_owner::is_same_directory(&wal_path, &earlier);
-        let wal_dir = if is_moved { Some(wal_path.clone()) } else { recorded };
+        let is_moved = !log_owner::is_same_file(&wal_path, &earlier);
+        log_owner::refuse_foreign(path, &wal_path)?;
+        if wal_dir.is_none() {
+            log_owner::refuse_unnamed(path, &wal_path)?;
+        }
+        if is_moved {
+            Wal::refuse_foreign(&wal_path, WalMeta { cluster: identity.cluster.0, member: identity.member.0 })?;
+        }
 
-        let path = path.to_path_buf();
-        let mut dir = Self { path, wal_path, identity, wal_dir, restore: false, origin, _lock: lock, log_lock: None };
-        dir.claim_log()?;
+        let log_lock = Some(log_owner::claim(path, &wal_path)?);
+        let wal_dir = if is_moved { Some(wal_path.clone()) } else { recorded };
+        let dir = Self {
+            path: path.to_path_buf(),
+            wal_path,
+            identity,
+            wal_dir,
+            restore: false,
+            origin,
+            _lock: lock,
+            log_lock,
+        };
         if is_moved {
             dir.write_identity(true)?;
         }
@@ -338,7 +349,7 @@ fn now_ms() -> u64 {
 /// Refuses a directory that records the log of another one, before a step that moves or deletes that log.
 fn refuse_foreign_log(path: &Path) -> Result<(), Error> {
     let recorded = read_identity(path)?.and_then(|file| file.wal_dir);
-    recorded.map_or(Ok(()), |log| log_owner::refuse_foreign(path, &log))
+    log_owner::refuse_foreign(path, &recorded.unwrap_or_else(|| path.join(WAL)))
 }
 
 /// Checks whether a new store may be created here.
@@ -482,8 +493,6 @@ fn has_segment(wal: &Path) -> Result<bool, Error> {
 }
 
 fn choose_wal_dir(path: &Path, requested: Option<&Path>, recorded: Option<&Path>) -> Result<PathBuf, Error> {
-    // a copy of a directory records the log of its original
-    let may_be_copy = recorded.is_some_and(|log| !log_owner::is_owner(path, log));
     let recorded = recorded.map_or_else(|| path.join(WAL), Path::to_path_buf);
     let Some(requested) = wal_dir::resolve(path, requested) else { return Ok(recorded) };
     let requested = std::path::absolute(&requested).map_err(at("resolve", &requested))?;
@@ -491,7 +500,9 @@ fn choose_wal_dir(path: &Path, requested: Option<&Path>, recorded: Option<&Path>
     if recorded == requested.join(wal_dir::ADOPTED_WAL) {
         return Ok(recorded);
     }
-    let is_same = requested == recorded || log_owner::is_same_directory(&requested, &recorded);
+    let is_same = requested == recorded || log_owner::is_same_file(&requested, &recorded);
+    // a copy of a directory records the log of its original
+    let may_be_copy = log_owner::names_other_owner(path, &recorded);
     if is_same || (has_segment(&requested)? && (may_be_copy || !has_segment(&recorded)?)) {
         return Ok(requested);
     }
@@ -499,7 +510,8 @@ fn choose_wal_dir(path: &Path, requested: Option<&Path>, recorded: Option<&Path>
     let what =
         format!("the log of {} is in {}, but --wal-dir is {}", path.display(), recorded.display(), requested.display());
     Err(Error::new(ErrorKind::WrongDirectory, what)
-        .advise("use the previous --wal-dir, or stop the server, move the *.wal files and start again"))
+        .advise("use the previous --wal-dir, or stop the server, move the *.wal files and start again. If this data directory is \
+         a copy, first start its original once with this release"))
 }
 
 /// Removes the remains of an unfinished creation: only files that creation itself makes, only at the recorded paths.

@@ -12,7 +12,7 @@
 //! node          the threads that run consensus, log and state machine; connections to peers
 //! watch  lease  auth      notified of every applied command
 //! tls  telemetry          certificates; log, metrics, version
-//! convert  ports  socket  errors  config  limits  lifecycle  offload  request_body  types
+//! convert  ports  socket  errors  config  limits  lifecycle  offload  request_body  request_timeout  types
 //! ```
 
 mod auth;
@@ -31,6 +31,7 @@ mod node;
 mod offload;
 mod ports;
 mod request_body;
+mod request_timeout;
 mod server;
 mod socket;
 mod store;

@@ -59,6 +59,8 @@ struct Store {
     hosts: Vec<usize>,
     origin: Origin,
     has_data: bool,
+    writes: i64,
+    created: u64,
     /// The tick of its first quorum.
     first_served: Option<u64>,
     /// Since when a majority of its members runs.
@@ -155,6 +157,7 @@ impl World<'_> {
         let source = restored_from.map(|source| &self.stores[source]);
         let origin = Origin {
             created_ms: self.stores.len() as u64 + 1,
+            age: Duration::ZERO,
             began_empty: source.is_none(),
             replaces: source.map(Store::members).unwrap_or_default(),
         };
@@ -164,6 +167,8 @@ impl World<'_> {
             hosts: hosts.to_vec(),
             origin,
             has_data,
+            writes: 0,
+            created: self.tick,
             first_served: None,
             majority_since: None,
             last_quorum: 0,
@@ -194,7 +199,8 @@ impl World<'_> {
         let (Some(volume), None) = (self.hosts[host].volume, &self.hosts[host].process) else { return };
         let store = &self.stores[volume.store];
         let own = self.view(volume.store);
-        let guard = RivalGuard::new(store.origin.clone(), store.first_served.is_none(), volume.arrival, &own);
+        let origin = Origin { age: TICK * (self.tick - store.created) as u32, ..store.origin.clone() };
+        let guard = RivalGuard::new(origin, store.first_served.is_none(), volume.arrival, &own);
         self.hosts[host].process = Some(Process { started: self.tick, guard });
         self.counts.restarted_accidents += u64::from(volume.is_accident);
     }
@@ -237,7 +243,10 @@ impl World<'_> {
     fn serve_client(&mut self, host: usize) -> Result<()> {
         let (Some(volume), true) = (self.hosts[host].volume, self.serves(host)) else { return Ok(()) };
         ensure!(!volume.is_accident, "tick {}: the empty store on host {host} serves after it was blocked", self.tick);
-        self.stores[volume.store].has_data |= self.rng.below(40) == 0;
+        if self.rng.below(40) == 0 {
+            let store = &mut self.stores[volume.store];
+            (store.has_data, store.writes) = (true, store.writes + 1);
+        }
         Ok(())
     }
 
@@ -323,7 +332,12 @@ impl World<'_> {
     fn view(&self, index: usize) -> OwnStore {
         let store = &self.stores[index];
         let has_leader = self.has_quorum(index);
-        OwnStore { has_leader, is_empty: has_leader && !store.has_data, members: store.members() }
+        OwnStore {
+            has_leader,
+            is_empty: has_leader && !store.has_data,
+            revision: Some(store.writes),
+            members: store.members(),
+        }
     }
 
     fn has_quorum(&self, index: usize) -> bool {

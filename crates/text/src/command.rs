@@ -220,7 +220,8 @@ impl ProposedCommand {
         }
         match self.words.first().map_or("", String::as_str) {
             // These have other flags, or two archives.
-            "init" | "recover" | "keygen" | "copy" => false,
+            "init" | "keygen" | "copy" => false,
+            "recover" if ["--kubernetes", "--compose", "--container"].iter().any(|flag| self.has(flag)) => false,
             // A backup would turn a replica into an archive of its own.
             "take" | "tail" => !archive.is_replica() || ["take", "tail"].contains(&archive.verb.as_str()),
             _ => archive.verb != "copy",

@@ -207,6 +207,9 @@ pub struct MembersResponse {
     pub created_ms: u64,
     #[prost(uint64, repeated, tag = "15")]
     pub replaces: ::prost::alloc::vec::Vec<u64>,
+    /// The time since `created_ms`, by the clock of the responding member.
+    #[prost(uint64, optional, tag = "16")]
+    pub age_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeaseRequest {

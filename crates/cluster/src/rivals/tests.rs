@@ -12,18 +12,23 @@ struct Member {
 impl Member {
     /// One of three members, which has run before.
     fn established() -> Self {
-        let origin = Origin { created_ms: 1000, began_empty: true, replaces: Vec::new() };
+        let origin = Origin { created_ms: 1000, began_empty: true, ..Origin::default() };
         Self::start(origin, false, Arrival::Alone, 3)
     }
 
     /// A single member at its first start.
     fn new(began_empty: bool) -> Self {
         let replaces = if began_empty { Vec::new() } else { vec![MemberId(2)] };
-        Self::start(Origin { created_ms: 2000, began_empty, replaces }, true, Arrival::Alone, 1)
+        Self::start(Origin { created_ms: 2000, age: Duration::ZERO, began_empty, replaces }, true, Arrival::Alone, 1)
     }
 
     fn start(origin: Origin, is_first_start: bool, arrival: Arrival, size: u64) -> Self {
-        let own = OwnStore { has_leader: true, is_empty: false, members: (1..=size).map(MemberId).collect() };
+        let own = OwnStore {
+            has_leader: true,
+            is_empty: false,
+            revision: Some(5),
+            members: (1..=size).map(MemberId).collect(),
+        };
         Self { guard: RivalGuard::new(origin, is_first_start, arrival, &own), own }
     }
 
@@ -79,9 +84,28 @@ fn a_store_that_is_restored_beside_a_running_one_yields_and_replaces_nothing() {
 
     assert_eq!(restored.check(1, Some((Calls, running_for(5)))), Some(Reason::Late));
     let mut restored = restored.restart();
-    assert_eq!([29, 30, 630].map(|secs| restored.check(secs, None)), [Some(Reason::Late), None, None]);
+    assert_eq!([29, 30].map(|secs| restored.check(secs, None)), [Some(Reason::Late), None]);
+    assert_eq!(restored.check(600, Some((Calls, running_for(1)))), Some(Reason::Late));
+    assert_eq!(restored.check(610, None), None);
+
+    // from its first write on, it has data that the other store does not have
+    restored.own.revision = Some(6);
     assert_eq!(restored.check(631, Some((Calls, running_for(1000)))), None);
     assert_eq!(restored.guard.observe(&restored.own, Duration::from_secs(631)).replaces, []);
+}
+
+#[test]
+fn a_store_that_was_restored_while_this_one_had_its_quorum_never_replaces_it() {
+    let mut old = Member::established();
+    for secs in [0, 10] {
+        old.check(secs, None);
+    }
+    let rehearsal = Credentials { age: Some(Duration::from_secs(15)), ..successor() };
+    assert_eq!(old.check(20, Some((AtMemberAddress, rehearsal))), None);
+
+    let mut rehearsal = Member::new(false).restart();
+    assert_eq!(rehearsal.check(15, Some((Calls, running_for(20)))), None);
+    assert_eq!(rehearsal.guard.arrival(), Arrival::Settled);
 }
 
 #[test]

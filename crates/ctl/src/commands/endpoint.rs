@@ -19,7 +19,7 @@ use crate::screen::error_line;
 use crate::zaplog::Logger;
 
 /// The response if the user may not read the probed key: the member responded, so it is healthy.
-const DENIED: &str = "etcdserver: permission denied";
+pub(super) const DENIED: &str = "etcdserver: permission denied";
 
 /// The selected endpoints: those given, or with `--cluster` those of all members.
 ///

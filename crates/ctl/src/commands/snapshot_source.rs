@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_api::client::{Address, CallError};
-use eyrie_api::etcdserverpb::StatusResponse;
+use eyrie_api::client::{Address, Client, Deadline, Repeat};
+use eyrie_api::etcdserverpb::{RangeRequest, StatusResponse};
 use tokio::task::JoinSet;
 
-use super::endpoint::ask_status;
+use super::endpoint::{DENIED, ask_status};
 use crate::context::Link;
 
 const ADVICE: &str = "Nothing was saved. To save the data of one member anyway, pass only its endpoint";
@@ -19,13 +19,13 @@ pub(super) async fn choose(link: &Link) -> Result<Address, String> {
     let mut requests = JoinSet::new();
     for endpoint in link.client.endpoints().iter().cloned() {
         let (client, deadline) = (link.client.to_endpoint(endpoint.clone()), link.deadline());
-        requests.spawn(async move { (endpoint, ask_status(&client, deadline).await) });
+        requests.spawn(async move { (endpoint, examine(&client, deadline).await) });
     }
 
     let mut healthy = Vec::new();
     let mut faults = Vec::new();
     for (endpoint, status) in requests.join_all().await {
-        match check_health(status) {
+        match status {
             Ok(status) => healthy.push((endpoint, status)),
             Err(fault) => faults.push(format!("{}: {fault}", endpoint.typed())),
         }
@@ -42,9 +42,18 @@ pub(super) async fn choose(link: &Link) -> Result<Address, String> {
     best.map(|(endpoint, _)| endpoint).ok_or_else(|| format!("no member is healthy ({}). {ADVICE}", faults.join("; ")))
 }
 
+/// The status of a healthy member, or its fault.
+async fn examine(client: &Client, deadline: Deadline) -> Result<StatusResponse, String> {
+    let status = check_health(ask_status(client, deadline).await.map_err(|error| error.text())?)?;
+    // a linearizable read proves that the member has a quorum, and all acknowledged writes
+    match client.call(deadline, Repeat::Read, RangeRequest { key: "health".into(), ..RangeRequest::default() }).await {
+        Err(error) if error.message() != DENIED => Err(error.text()),
+        _ => Ok(status),
+    }
+}
+
 /// A full quota, and the corruption of another member, leave a member's data intact.
-fn check_health(status: Result<StatusResponse, CallError>) -> Result<StatusResponse, String> {
-    let status = status.map_err(|error| error.text())?;
+fn check_health(status: StatusResponse) -> Result<StatusResponse, String> {
     let own_corruption = format!("memberID:{} alarm:CORRUPT", member_of(&status));
     let is_fault = |error: &&String| !error.contains("alarm:") || error.contains(&own_corruption);
     match status.errors.iter().find(is_fault) {

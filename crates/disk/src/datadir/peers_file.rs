@@ -33,7 +33,7 @@ pub struct PeersFile {
     /// The ID of the cluster that was running at this member's address when this store was created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub yields_to: Option<u64>,
-    /// The member has yielded to such a cluster, and has served for long since.
+    /// The member has met such a cluster, but yields no longer. It replaces no cluster.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_yielded: bool,
 }

@@ -140,6 +140,17 @@ impl Wal {
         Ok(wal)
     }
 
+    /// Refuses the log of another member. Leaves every other fault to [`Wal::open`].
+    ///
+    /// # Errors
+    /// [`ErrorKind::ForeignLog`].
+    pub(crate) fn refuse_foreign(dir: &Path, meta: WalMeta) -> Result<(), Error> {
+        match recover::list(dir).and_then(|segments| recover::replay(&segments, meta)) {
+            Err(error) if error.kind == ErrorKind::ForeignLog => Err(error),
+            _ => Ok(()),
+        }
+    }
+
     /// Opens and replays a log. A torn write at its end is removed, durably when this returns.
     ///
     /// # Errors

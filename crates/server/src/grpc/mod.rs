@@ -17,7 +17,6 @@ mod range_stream;
 mod request_field_tests;
 pub(crate) mod require_leader;
 mod response_budget;
-pub(crate) mod timeout;
 mod txn_size;
 pub(crate) mod wait_queue;
 #[cfg(test)]

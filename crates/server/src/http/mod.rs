@@ -105,6 +105,13 @@ async fn client_port(State(context): State<Context>, mut request: Request<Body>)
         return rejection;
     }
     let origin = access::allowed_origin(&context.cors, &request);
+    // browsers apply CORS to no WebSocket
+    if origin.is_none()
+        && request.headers().contains_key(header::ORIGIN)
+        && request.headers().contains_key(header::UPGRADE)
+    {
+        return plain(StatusCode::FORBIDDEN, "--cors does not list this origin\n");
+    }
     let mut response = if request.method() == Method::OPTIONS {
         Response::new(Body::empty())
     } else {

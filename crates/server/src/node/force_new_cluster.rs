@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use eyrie_cluster::forced::{self, ApplyError, Refusal};
+use eyrie_cluster::rivals::Arrival;
 use eyrie_disk::datadir::DataDir;
 use eyrie_disk::wal::Recovered;
 use eyrie_state::{Change, Member, State, Tables};
@@ -39,6 +40,7 @@ pub(super) fn go_on_alone(
 
     dir.replace_cluster(plan.others.iter().map(|member| member.id).collect());
     dir.finish()?;
+    roster.set_arrival(Arrival::Alone)?;
     roster.update(|roster| roster.continue_alone(random_number()))?;
     let mut tables = state.into_tables();
     tables.stage(Change { applied: None, ops: plan.rows }).map_err(Fatal::tables)?;

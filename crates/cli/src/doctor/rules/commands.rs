@@ -54,7 +54,7 @@ impl<'a> Commands<'a> {
             format!("--quota-backend-bytes={:.0}", 2.0 * quota)
         });
         format!(
-            "Compact the history: {compact}. Then defragment one member after the other: {defragment}. You may have to \
+            "Compact the history, unless you have just done so: {compact}. Then defragment one member after the other: {defragment}. You may have to \
              defragment twice. If you need all of the remaining data, restart the members with {quota}"
         )
     }

@@ -134,6 +134,7 @@ impl wire::peer_server::Peer for PeerService {
             quorum_age_ms: credentials.quorum_age.map_or(0, to_millis),
             yields_to: credentials.yields_to.map_or(0, |cluster| cluster.0),
             new_for_ms: credentials.new_for.map(to_millis),
+            age_ms: credentials.age.map(to_millis),
             created_ms: credentials.created_ms,
             replaces: credentials.replaces.iter().map(|member| member.0).collect(),
         }))

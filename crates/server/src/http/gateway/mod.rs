@@ -26,10 +26,10 @@ use tonic::{Status, Streaming};
 use tower::util::{BoxCloneSyncService, MapErr};
 
 use self::body::{Messages, Unreadable};
-use crate::grpc::timeout::read_timeout;
 use crate::http::plain;
 use crate::limits::SHORT_JSON_BYTES_MAX;
 use crate::offload::{Lane, offload};
+use crate::request_timeout::read_timeout;
 
 /// A service for gRPC requests: this member's services, or a channel to another member.
 pub type GrpcService =

@@ -51,6 +51,7 @@ pub(super) async fn find(shared: &MemberState, url: String, contact: Contact) ->
         is_empty: answer.revision <= FIRST_REVISION,
         yields_to: (answer.yields_to != 0).then_some(ClusterId(answer.yields_to)),
         created_ms: answer.created_ms,
+        age: answer.age_ms.map(Duration::from_millis),
         replaces: answer.replaces.into_iter().map(MemberId).collect(),
     };
     is_other.then_some(OtherStore { url, cluster, contact, credentials })

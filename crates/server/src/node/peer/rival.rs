@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use eyrie_basics::UnixMillis;
 use eyrie_cluster::rivals::{Arrival, Block, Contact, Credentials, Origin, OtherStore, OwnStore, Reason, RivalGuard};
 use eyrie_disk::datadir::DirOrigin;
 use futures::future::join_all;
@@ -44,7 +45,8 @@ pub(crate) struct Rival {
 impl Rival {
     pub(crate) fn new(origin: &DirOrigin, arrival: Arrival, state: &DurableState) -> Self {
         let DirOrigin { created_ms, began_empty, replaces } = origin.clone();
-        let origin = Origin { created_ms, began_empty: began_empty == Some(true), replaces };
+        let age = Duration::from_millis(UnixMillis::now().0.unsigned_abs().saturating_sub(created_ms));
+        let origin = Origin { created_ms, age, began_empty: began_empty == Some(true), replaces };
         // a member publishes its client URLs at its first start
         let is_first_start = state.members().all(|member| member.client_urls.is_empty());
         let own = OwnStore { members: state.members().map(|member| member.id).collect(), ..OwnStore::default() };
@@ -199,6 +201,7 @@ fn describe_own_store(shared: &MemberState) -> OwnStore {
     OwnStore {
         has_leader: shared.progress.raft_status().leader != 0,
         is_empty: has_started && state.revision().0 <= other_store::FIRST_REVISION,
+        revision: has_started.then(|| state.revision().0),
         members: state.members().map(|member| member.id).collect(),
     }
 }

@@ -21,7 +21,7 @@ use prometheus::{Histogram, IntCounter, IntCounterVec, Registry};
 use prost::Message as _;
 use tower::Service;
 
-use crate::grpc::timeout::read_timeout;
+use crate::request_timeout::read_timeout;
 use crate::telemetry::metrics::register;
 
 /// Names of gRPC codes as in Go, by number.
