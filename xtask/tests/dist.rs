@@ -18,6 +18,7 @@ tar -xf one/*.tar.gz
 eyrie-*/libexec/eyrie/etcdctl version
 grep -q '^ExecStart=/usr/bin/eyrie agent' root/usr/lib/systemd/system/eyrie-agent.service
 zcat root/usr/share/man/man1/eyrie-backup.1.gz | grep -F -e '\-\-promote'
+test -s root/usr/share/man/man1/eyrie-agent.1.gz -a -s root/usr/share/man/man1/eyrie-recover.1.gz
 test -s root/usr/share/zsh/vendor-completions/_eyrie -a -s root/usr/share/fish/vendor_completions.d/eyrie.fish
 completed() {
   bash -c '. root/usr/share/bash-completion/completions/eyrie; COMP_WORDS=(eyrie "$@"); COMP_CWORD=$#

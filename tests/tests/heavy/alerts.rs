@@ -78,7 +78,10 @@ const STORE: [(&str, &[Course]); 14] = [
     ),
     ("EyrieStoreFull", &[("etcd_mvcc_db_total_size_in_bytes", "96+0"), ("etcd_server_quota_backend_bytes", "100+0")]),
     ("EyrieStoreRefusesWrites", &[("grpc_server_handled_total{grpc_code=\"ResourceExhausted\"}", "0+1")]),
-    ("EyrieStoreCallsFail", &[("grpc_server_handled_total{grpc_code=\"DeadlineExceeded\"}", "0+1")]),
+    (
+        "EyrieStoreCallsFail",
+        &[("grpc_server_handled_total{grpc_code=\"DeadlineExceeded\",grpc_method=\"Put\"}", "0+1")],
+    ),
     ("EyrieStoreSharesAddress", &[("eyrie_other_store", "1+0")]),
     (
         "EyrieStoreSlowSync",

@@ -120,7 +120,7 @@ json     backup migrate --config {dir}/eyrie.yaml
 json     backup expire --config {dir}/eyrie.yaml
 json     backup restore --config {dir}/eyrie.yaml --at latest --data-dir {dir}/back --to-bucket {dir}/objects-back
 json     backup export --config {dir}/eyrie.yaml --to {dir}/exported --name aviary --database aviary
-json     history --config {dir}/eyrie.yaml
+json     history --config {dir}/eyrie.yaml --key a
 refuses  undo --config {dir}/eyrie.yaml --collection absent --from 2026-01-01T00:00:00Z --to 2026-01-01T00:00:01Z
 json     restore --config {dir}/eyrie.yaml --at latest --data-dir {dir}/again --to-bucket {dir}/objects-again
 json     backup drill --config {dir}/eyrie.yaml

@@ -41,7 +41,7 @@ fn heavy_a_dropped_collection_is_restored_by_one_command_and_exported() -> Resul
     assert_says!(fish, "nothing_changed");
 
     let command = Runbook::read("collection-dropped.md")?.block("Restore it")?;
-    let (report, plan) = output(&mut world.command(&format!("{command} --config eyrie.yaml --identity key"))?, 0)?;
+    let (report, plan) = output(&mut world.command(&format!("{command} --config eyrie.yaml --identity key -v"))?, 0)?;
     assert_says!(plan, "rows_in_segments", birds::ROWS, 2);
     assert_says!(plan, "indexes_are_listed", "IVF_FLAT", "vector");
     assert_eq!(says!(plan, "aliases_are_listed", "current"), birds::has_alias(), "{plan}");

@@ -15,9 +15,9 @@ pub(super) fn pages(binary: &Path) -> Result<Vec<(String, String)>> {
     };
     let overview = help(binary, &[])?;
     let mut pages = Vec::new();
-    for (command, rest) in overview.lines().filter_map(|line| line.strip_prefix("  eyrie ")?.split_once(' ')) {
-        let (name, purpose) = (format!("eyrie-{command}"), rest.split(" (").next().unwrap_or_default().trim());
-        let page = head(&name, purpose) + &sections(binary, &[command])? + ".SH SEE ALSO\n.BR eyrie (1)\n";
+    for (command, purpose) in list_commands(binary, &overview)? {
+        let name = format!("eyrie-{command}");
+        let page = head(&name, &purpose) + &sections(binary, &[command])? + ".SH SEE ALSO\n.BR eyrie (1)\n";
         pages.push((name, page));
     }
     let others: String = pages.iter().map(|(name, _)| format!(".BR {name} (1),\n")).collect();
@@ -26,16 +26,33 @@ pub(super) fn pages(binary: &Path) -> Result<Vec<(String, String)>> {
     Ok(pages)
 }
 
+/// Each command with its purpose. One line of the overview lists several commands without theirs.
+fn list_commands<'a>(binary: &Path, overview: &'a str) -> Result<Vec<(&'a str, String)>> {
+    let mut commands = Vec::new();
+    for line in overview.lines().filter_map(|line| line.strip_prefix("  eyrie ")) {
+        if line.contains(" | ") {
+            for command in line.split(" | ") {
+                commands.push((command, help(binary, &[command])?.lines().next().unwrap_or_default().to_owned()));
+            }
+        } else if let Some((command, rest)) = line.split_once(' ') {
+            commands.push((command, rest.split(" (").next().unwrap_or_default().trim().to_owned()));
+        }
+    }
+    Ok(commands)
+}
+
 fn sections(binary: &Path, path: &[&str]) -> Result<String> {
     let help = help(binary, path)?;
     let mut page = format!(".SH EYRIE {}\n{}", path.join(" ").to_uppercase(), roff(&help));
-    let listed = help.lines().skip_while(|line| !line.to_lowercase().ends_with("commands:")).skip(1);
+    let lines: Vec<&str> = help.lines().collect();
+    let headings = (0..lines.len()).filter(|index| lines[*index].to_lowercase().ends_with("commands:"));
     // etcdctl lists complete paths
-    let words = listed.map_while(|line| line.split_whitespace().find(|word| !path[1..].contains(word)));
-    let mut names: Vec<_> = words.filter(|name| *name != "help").collect();
+    let name_in = |line: &&'_ str| line.split_whitespace().find(|word| !path[1..].contains(word)).map(str::to_owned);
+    let words = headings.flat_map(|heading| lines[heading + 1..].iter().map_while(name_in));
+    let mut names: Vec<_> = words.filter(|name| name != "help").collect();
     names.dedup();
     for name in names {
-        page += &sections(binary, &[path, &[name]].concat())?;
+        page += &sections(binary, &[path, &[name.as_str()]].concat())?;
     }
     Ok(page)
 }

@@ -58,6 +58,49 @@ pub(super) fn next_steps(
     format: DataDirFormat,
     parsed: &Parsed,
 ) -> Vec<String> {
+    let mut steps = list_alternatives(report, parsed);
+    if parsed.bool("dry-run") {
+        let instead = if parsed.changed("to") { "without" } else { "with --to NEW instead of" };
+        steps.push(format!("To write the new directory, run this command again {instead} --dry-run"));
+        return steps;
+    }
+
+    if parsed.changed("initial-cluster") {
+        steps.push(
+            "Run this command again for each other new member, with its --name and peer URLs, and the same original \
+             directories"
+                .into(),
+        );
+    }
+    steps.push(describe_start(format, parsed));
+    if is_bucket_in_doubt {
+        let flag = |name: &str| format!("--{name} {}", shell_word(parsed.text(name)));
+        steps.push(format!(
+            "Before Milvus starts, list the damaged files and the ways to repair them: eyrie doctor {} {}",
+            flag("bucket"),
+            flag("bucket-root")
+        ));
+    }
+    if report.outcome == Outcome::Complete && !is_bucket_in_doubt {
+        steps.push("Restart Milvus. Keep the old directory until Milvus works".into());
+    } else {
+        steps.push(
+            "Restart Milvus with dataCoord.enableGarbageCollection set to false. Otherwise Milvus deletes the files of \
+             segments whose keys are lost. Keep that setting and the old directory until you have checked the \
+             collections"
+                .into(),
+        );
+    }
+    if report.voters > 1 && !parsed.changed("initial-cluster") {
+        steps.push(
+            "The new cluster has one member. Add others with empty directories: eyrie ctl member add --help".into(),
+        );
+    }
+    steps
+}
+
+/// The steps that come before the use of this result.
+fn list_alternatives(report: &RescueReport, parsed: &Parsed) -> Vec<String> {
     let may_lack_writes = matches!(report.outcome, Outcome::Earlier | Outcome::Partial);
     let mut steps = Vec::new();
     if report.voters > 1 {
@@ -89,54 +132,20 @@ pub(super) fn next_steps(
                 .into(),
         );
     }
-    if parsed.bool("dry-run") {
-        let instead = if parsed.changed("to") { "without" } else { "with --to NEW instead of" };
-        steps.push(format!("To write the new directory, run this command again {instead} --dry-run"));
-        return steps;
-    }
+    steps
+}
 
-    if parsed.changed("initial-cluster") {
-        steps.push(
-            "Run this command again for each other new member, with its --name and peer URLs, and the same original \
-             directories"
-                .into(),
-        );
-    }
-    if format == DataDirFormat::Etcd {
-        steps.push(format!(
+fn describe_start(format: DataDirFormat, parsed: &Parsed) -> String {
+    let flags = "adding your flags for addresses and TLS";
+    match format {
+        DataDirFormat::Eyrie => format!("Start the store, {flags}: {}", serve_command("eyrie serve", parsed)),
+        DataDirFormat::Etcd => format!(
             "If etcd runs inside Milvus, stop Milvus, put {} in the place of the old directory (Milvus's etcd.data.dir), and \
-             give it the same owner. Otherwise start etcd, adding your flags for addresses and TLS: {}",
+             give it the same owner. Otherwise start etcd, {flags}: {}",
             shell_word(parsed.text("to")),
             serve_command("etcd", parsed)
-        ));
-    } else {
-        let command = serve_command("eyrie serve", parsed);
-        steps.push(format!("Start the store, adding your flags for addresses and TLS: {command}"));
+        ),
     }
-    if is_bucket_in_doubt {
-        let flag = |name: &str| format!("--{name} {}", shell_word(parsed.text(name)));
-        steps.push(format!(
-            "Before Milvus starts, list the damaged files and the ways to repair them: eyrie doctor {} {}",
-            flag("bucket"),
-            flag("bucket-root")
-        ));
-    }
-    if report.outcome == Outcome::Complete && !is_bucket_in_doubt {
-        steps.push("Restart Milvus. Keep the old directory until Milvus works".into());
-    } else {
-        steps.push(
-            "Restart Milvus with dataCoord.enableGarbageCollection set to false. Otherwise Milvus deletes the files of \
-             segments whose keys are lost. Keep that setting and the old directory until you have checked the \
-             collections"
-                .into(),
-        );
-    }
-    if report.voters > 1 && !parsed.changed("initial-cluster") {
-        steps.push(
-            "The new cluster has one member. Add others with empty directories: eyrie ctl member add --help".into(),
-        );
-    }
-    steps
 }
 
 fn serve_command(server: &str, parsed: &Parsed) -> String {
