@@ -309,7 +309,8 @@ impl<'a> Cell<'a> {
         }
         if self.part == Part::Store {
             let login = format!("--user=root:{CREDENTIAL}");
-            let keys = milvus.store.etcdctl_ok(&["get", "--prefix", "", "--write-out=json", &login])?;
+            let keys =
+                milvus.store.etcdctl_ok(&["get", "--prefix", "", "--write-out=json", "--dial-timeout=60s", &login])?;
             all.insert("the keys".to_owned(), keys.into_bytes());
         }
         Ok(all)
