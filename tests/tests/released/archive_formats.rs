@@ -1,9 +1,4 @@
 //! Archives of earlier formats work before and after `backup migrate`, and earlier releases refuse the newest one.
-//! The fixture of the newest format is written by:
-//!
-//! ```sh
-//! EYRIE_BLESS=1 scripts/test the_fixture_of_format_3
-//! ```
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -95,13 +90,10 @@ fn the_fixture_of_format_2_is_restored_and_continued() -> Result<()> {
     use_fixture(&source_dir().join("released/archive-2.tar.zst"), 2)
 }
 
+/// The fixture is encrypted, and has packs, two large objects, a hold, and segments in files and in records.
 #[test]
 fn the_fixture_of_format_3_is_restored_and_continued() -> Result<()> {
-    let fixture = source_dir().join("released/archive-3.tar.zst");
-    if std::env::var_os("EYRIE_BLESS").is_some() {
-        write_fixture(&fixture)?;
-    }
-    use_fixture(&fixture, 3)
+    use_fixture(&source_dir().join("released/archive-3.tar.zst"), 3)
 }
 
 #[test]
@@ -221,32 +213,6 @@ fn use_fixture(fixture: &Path, format: u32) -> Result<()> {
     ensure!(serde_json::from_str::<Value>(&milvus.backup("list -w json")?.stdout)?["format"] == format);
     restore(&milvus, "--identity key --at latest", &[1])?;
     restore(&milvus, "--identity key --timeline 1 --at latest", &segments)
-}
-
-/// An encrypted archive with packs, two large objects, a hold, and segments in files and in records.
-fn write_fixture(to: &Path) -> Result<()> {
-    let milvus = SmallMilvus::start()?;
-    let recipient = keygen(&milvus)?;
-    fs::write(milvus.path("recipient"), &recipient)?;
-    milvus.configure(&format!("recipients: [{recipient}]\ntail: {{segment-age-ms: 50}}"))?;
-    (1..FIXTURE_SEGMENTS).try_for_each(|segment| milvus.flush(segment))?;
-    flush_large(&milvus, FIXTURE_SEGMENTS)?;
-    milvus.backup_ok("take")?;
-    milvus.backup_ok("hold first")?;
-
-    let mut tail = milvus.eyrie.tail(&["tail", "--config", text(&milvus.path("eyrie.yaml"))])?;
-    milvus.flush(FIXTURE_SEGMENTS + 1)?;
-    for count in 0..8 {
-        milvus.store.etcdctl_ok(&["put", "counter", &count.to_string()])?;
-        let revision = milvus.store.revision()?;
-        tail.wait("recoverable", |news| news["revision"].as_i64() >= Some(revision))?;
-    }
-    tail.kill();
-
-    ensure!(milvus.path("archive/packs").is_dir(), "no object is in a pack");
-    let has_inline = |record: &Vec<u8>| String::from_utf8_lossy(record).contains("\"inline\":");
-    ensure!(files(&milvus.path("archive/catalog"))?.values().any(has_inline), "no segment is in its record");
-    tar(&["-I", "zstd -19", "-cf", text(to), "-C", text(&milvus.path("")), "archive", "bucket", "key", "recipient"])
 }
 
 /// Takes a first backup in this format, and leaves a configuration with these further lines.
