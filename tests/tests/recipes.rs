@@ -33,12 +33,12 @@ fn compaction_defrag_and_disarm_free_a_full_store() -> Result<()> {
 
     // `jq -r '.[0].Header.revision'` prints null
     ctl(&cluster.members[0], &["compaction", "null"])?;
-    ctl(&cluster.members[0], &["defrag", "--cluster", "--command-timeout=60s"])?;
+    ctl(&cluster.members[0], &["defrag", "--command-timeout=60s"])?;
     ctl(&cluster.members[0], &["alarm", "disarm"])?;
     for member in &cluster.members {
         let caller = member.caller()?;
-        ensure!(caller.status()?.db_size < 8 << 20, "{:?}", caller.status());
         caller.put("a", b"1")?;
+        retry(LIMIT, || (caller.status()?.db_size < 8 << 20).then_some(()).context("the file has not shrunk"))?;
     }
     ensure!(read_metrics(&cluster.members[1])?.contains("\neyrie_refuses_writes 0\n"));
     Ok(())
@@ -90,12 +90,19 @@ fn writes_that_reach_their_deadline_count_as_failed() -> Result<()> {
     cluster.members[1..].iter_mut().try_for_each(Store::kill9)?;
     let member = &cluster.members[0];
 
+    let require_count = |method: &str| {
+        let labels = format!(r#"grpc_code="DeadlineExceeded",grpc_method="{method}""#);
+        let is_counted = read_metrics(member)?.lines().any(|line| line.contains(&labels) && !line.ends_with(" 0"));
+        is_counted.then_some(()).with_context(|| format!("no {method} has exceeded its deadline"))
+    };
+
     retry(LIMIT, || {
         ensure!(!member.etcdctl(&["put", "a", "1", "--command-timeout=2s"])?.status.success());
-        let metrics = read_metrics(member)?;
-        let is_counted =
-            |line: &str| line.contains(r#"grpc_code="DeadlineExceeded",grpc_method="Put""#) && !line.ends_with(" 0");
-        metrics.lines().any(is_counted).then_some(()).context("no put has exceeded its deadline")
+        require_count("Put")
+    })?;
+    retry(LIMIT, || {
+        ensure!(!member.ctl(&["del", "a", "--command-timeout=2s"])?.status.success());
+        require_count("DeleteRange")
     })
 }
 

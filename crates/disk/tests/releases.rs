@@ -160,6 +160,19 @@ fn a_damaged_file_is_called_damaged_even_where_the_storage_version_is_hit() {
     ));
 }
 
+#[test]
+fn the_status_of_a_snapshot_checks_its_hash_if_it_has_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("saved.db");
+    let mut bytes = Database::later("3.7.0").snapshot();
+    *bytes.last_mut().unwrap() ^= 1;
+    std::fs::write(&path, &bytes).unwrap();
+    assert!(matches!(SnapshotFile::open_for_status(&path), Err(Error { kind: ErrorKind::SnapshotHash, .. })));
+
+    std::fs::write(&path, &bytes[..bytes.len() - 32]).unwrap();
+    SnapshotFile::open_for_status(&path).unwrap();
+}
+
 /// The error of every function that opens this database.
 fn refusals(database: &Database) -> Vec<String> {
     let dir = tempfile::tempdir().unwrap();

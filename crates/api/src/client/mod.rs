@@ -266,12 +266,18 @@ impl Client {
 
     async fn attempt(&self, deadline: Deadline, call: Call) -> Result<Bytes, CallError> {
         let channel = self.channel(deadline).await?;
-        let call = unary::send(channel, self.request(call), self.config.reply_bytes_max);
-        let reply = match deadline {
-            None => call.await,
-            Some(at) => tokio::time::timeout_at(at, call).await.map_err(|_| CallError::Deadline(None))?,
+        let mut request = self.request(call);
+        let Some(at) = deadline else {
+            return unary::send(channel, request, self.config.reply_bytes_max).await.map_err(CallError::from);
         };
-        reply.map_err(CallError::from)
+
+        // The server counts a call that ends at its deadline as failed, and any other that the client ends as canceled.
+        request.set_timeout(at.saturating_duration_since(Instant::now()));
+        match tokio::time::timeout_at(at, unary::send(channel, request, self.config.reply_bytes_max)).await {
+            Ok(Ok(reply)) => Ok(reply),
+            Ok(Err(error)) if Instant::now() < at => Err(error.into()),
+            _ => Err(CallError::Deadline(None)),
+        }
     }
 
     /// Returns the connection, opening it on first use. Waits until an endpoint responds.

@@ -83,10 +83,10 @@ fn status(seen: &mut Observations) -> &mut MemberStatus {
 fn another_store_is_named_with_its_address() {
     let mut seen = healthy();
     seen.members[1].metrics = metrics("eyrie_other_store{peer_url=\"http://old:2380\"} 1");
-    for (has_rival, severity) in [(false, Severity::Warning), (true, Severity::Critical)] {
+    for has_rival in [false, true] {
         status(&mut seen).has_rival = has_rival;
         let first = findings(&seen).remove(0);
-        assert!(first.severity == severity && first.what.contains("http://old:2380"), "{first:?}");
+        assert!(first.severity == Severity::Critical && first.what.contains("http://old:2380"), "{first:?}");
     }
 }
 

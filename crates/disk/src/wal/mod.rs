@@ -145,7 +145,7 @@ impl Wal {
     /// # Errors
     /// [`ErrorKind::ForeignLog`].
     pub(crate) fn refuse_foreign(dir: &Path, meta: WalMeta) -> Result<(), Error> {
-        match recover::list(dir).and_then(|segments| recover::replay(&segments, meta)) {
+        match recover::list(dir).and_then(|segments| recover::replay(&segments[..segments.len().min(1)], meta)) {
             Err(error) if error.kind == ErrorKind::ForeignLog => Err(error),
             _ => Ok(()),
         }

@@ -18,7 +18,7 @@ use crate::point::RequestedPoint;
 #[derive(Debug, Clone)]
 pub enum Warning {
     /// The store has lost everything, so the default is the point before that.
-    WentBeforeLoss(SourceLoss),
+    WentBeforeLoss,
     /// Most collections were dropped before the point in time.
     FollowsCleanUp(SourceLoss),
     /// The user has chosen a point after a large loss. The one before it may be incomplete.

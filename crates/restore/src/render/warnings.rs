@@ -17,7 +17,7 @@ impl Finding for Warning {
     fn describe(&self, renderer: &Renderer) -> String {
         // Long because it is a table.
         match self {
-            Self::WentBeforeLoss(_) => {
+            Self::WentBeforeLoss => {
                 "etcd has lost its collections, so the last point in time before the loss is used".into()
             }
             Self::FollowsCleanUp(loss) => renderer.describe_clean_up(loss),

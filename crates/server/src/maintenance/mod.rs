@@ -3,6 +3,7 @@
 
 mod alarms;
 mod lease_expiry;
+pub(crate) mod reclaim;
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -72,6 +73,7 @@ pub(crate) async fn run_maintenance(store: Store, config: Config) {
         alarms::keep_alarms(&store),
         lease_expiry::checkpoint_loop(store.clone()),
         compaction,
+        reclaim::reclaim_space(&store),
         checks,
         digests,
         update_cluster_version_regularly(&store),

@@ -103,7 +103,12 @@ impl Applier {
                         result
                     }
                 };
-                compacted |= matches!(result.response(), Some(CommandResponse::Compact));
+                if matches!(result.response(), Some(CommandResponse::Compact)) {
+                    compacted = true;
+                    if state.is_raised(eyrie_state::AlarmKind::NoSpace) {
+                        self.shared.reclaim.request();
+                    }
+                }
                 done.push(result);
             }
         }

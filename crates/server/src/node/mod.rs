@@ -57,6 +57,7 @@ use crate::auth::Authenticator;
 use crate::errors::{Fatal, ServeError};
 use crate::lease::Lessor;
 use crate::lifecycle::Lifecycle;
+use crate::maintenance::reclaim::Reclaim;
 use crate::node::completions::CompletionQueues;
 use crate::node::peer::Peers;
 use crate::telemetry::metrics::Metrics;
@@ -78,6 +79,7 @@ pub(crate) struct MemberState {
     pub(crate) data_dir: PathBuf,
     /// Size of the tables in bytes: the last measured size, plus what was proposed since.
     pub(crate) table_bytes: AtomicU64,
+    pub(crate) reclaim: Reclaim,
     pub(crate) inbox: Inbox,
     pub(crate) raft: RaftRunner,
     pub(crate) pending: PendingProposals,

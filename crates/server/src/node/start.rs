@@ -170,6 +170,7 @@ fn member_state(
         authenticator: Authenticator::new(&config.auth, state.auth())?,
         state: RwLock::new(state),
         table_bytes: AtomicU64::new(handle.sizes().map_err(Fatal::tables)?.file_bytes),
+        reclaim: Default::default(),
         tables: RwLock::new(handle),
         replacing_tables: AtomicBool::new(false),
         data_dir: dir.path().to_path_buf(),

@@ -142,8 +142,9 @@ impl Store {
             return Ok(true);
         }
         // The estimate may be too high: rejected puts, or space that compaction has freed. Measure again.
+        let will_shrink = self.shared.reclaim.is_pending();
         self.check_disk_space()?;
-        Ok(self.shared.table_bytes.load(Ordering::Relaxed) + cost < quota)
+        Ok(will_shrink || self.shared.table_bytes.load(Ordering::Relaxed) + cost < quota)
     }
 
     /// Raises the alarm NOSPACE, with which all members reject commands that need space.

@@ -6,19 +6,19 @@ use crate::doctor::model::ObservedMember;
 /// The finding, if this member has seen such a store.
 pub(super) fn finding(member: &ObservedMember) -> Option<Finding> {
     let urls = member.metrics.as_ref().map(|metrics| metrics.other_stores.join(", ")).unwrap_or_default();
-    let (severity, kind, what) = if member.status.as_ref().ok()?.has_rival {
+    let (kind, what) = if member.status.as_ref().ok()?.has_rival {
         let address = if urls.is_empty() { "an address shown in the member's log" } else { &urls };
         let what = format!("The member does not serve, because another store runs at {address}. No data was changed");
-        (Severity::Critical, "rival-store", what)
+        ("rival-store", what)
     } else if urls.is_empty() {
         return None;
     } else {
-        let what = format!("Another store runs, or has run, at {urls}, and shares an address with this cluster");
-        (Severity::Warning, "other-store", what)
+        let what = format!("Another store at {urls} shares an address with this cluster, so clients may get its data");
+        ("other-store", what)
     };
 
     let then = "Check which store has your data: etcdctl --endpoints=HOST:2379 get --prefix --keys-only \
-                --consistency=s \"\". Stop the members of the wrong store, and move their data directories away \
-                (docs/clusters.md, \"Two stores under one name\")";
-    Some(Finding { severity, kind, about: member.endpoint.clone(), what, then: then.into() })
+                --consistency=s \"\". Stop the members of the wrong store, move their data directories away, \
+                and add their machines as new members (docs/clusters.md, \"Two stores under one name\")";
+    Some(Finding { severity: Severity::Critical, kind, about: member.endpoint.clone(), what, then: then.into() })
 }

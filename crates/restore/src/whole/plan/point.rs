@@ -29,7 +29,7 @@ pub(super) fn move_default_before_loss(catalog: &Catalog, request: &mut Request)
     }
     let DefaultRestore::BeforeLoss { loss, .. } = choose_default(catalog, None, request) else { return None };
     request.point = RequestedPoint::before(&loss);
-    Some(Warning::WentBeforeLoss(loss))
+    Some(Warning::WentBeforeLoss)
 }
 
 fn choose_default(catalog: &Catalog, timeline: Option<&Timeline>, request: &Request) -> DefaultRestore {
