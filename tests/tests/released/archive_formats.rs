@@ -16,7 +16,7 @@ use eyrie_tests::small_milvus::{FLUSHED, SmallMilvus, log_name};
 use eyrie_tests::store::bounded;
 use serde_json::Value;
 
-use super::{FILES, Known, PATIENCE, newest, releases, start, tar, text};
+use super::{FILES, Known, PATIENCE, newest, releases, start, text};
 use crate::replicas::{Agent, agent_settings, keygen, restore};
 
 /// Segments of two objects each, so that the objects are packed.

@@ -3,7 +3,7 @@
 
 mod alarms;
 mod lease_expiry;
-pub(crate) mod reclaim;
+mod reclaim;
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
