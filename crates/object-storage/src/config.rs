@@ -157,7 +157,9 @@ impl Bucket {
             (BucketUrl::Memory { bucket, .. }, _) => Arc::new(memory_named(bucket)),
             (BucketUrl::S3 { bucket, .. }, Some(at)) => Arc::new(EarlierState::new(config, bucket, at).map_err(wrong)?),
             (BucketUrl::S3 { bucket, .. }, None) => Arc::new(S3::new(config, bucket).map_err(wrong)?),
-            (BucketUrl::Gcs { .. } | BucketUrl::Azure { .. }, _) => Arc::new(Remote::new(config).map_err(wrong)?),
+            (BucketUrl::Gcs { .. } | BucketUrl::Azure { .. }, _) => {
+                Arc::new(Remote::new(config, &crate::credentials::read_environment()).map_err(wrong)?)
+            }
         };
         Self::over(body, root, config).below(config.url.prefix())
     }

@@ -6,6 +6,7 @@ mod backends;
 pub mod bucket;
 mod buffer_pool;
 mod config;
+mod credentials;
 pub mod crypto;
 mod error;
 pub mod ids;

@@ -51,9 +51,9 @@ pub struct ExtendedLocks {
 #[boxed]
 pub async fn read_last_pass(archive: &Archive, lock: ObjectLock) -> Result<Option<LockPass>> {
     let bucket = archive.bucket();
-    let file = match bucket.read_max(LAST_PASS, RECORD_BYTES_MAX as u64).await {
-        Err(error) if error.is_not_found() || error.kind == storage::ErrorKind::Damaged => return Ok(None),
-        file => file?,
+    let file = match bucket.read_updated(LAST_PASS, RECORD_BYTES_MAX as u64).await {
+        Err(error) if error.kind == storage::ErrorKind::Damaged => return Ok(None),
+        file => file?.unwrap_or_default(),
     };
     Ok(serde_json::from_slice(&file).ok().filter(|last| begin_pass(bucket, lock).continues(last)))
 }
@@ -97,7 +97,7 @@ pub async fn extend(archive: &Archive, lock: ObjectLock, reporter: &Reporter) ->
 
     let json = serde_json::to_vec(&pass)
         .map_err(|cause| Error::new(ErrorKind::Internal, cause.to_string()).caused_by(cause))?;
-    bucket.put(LAST_PASS, json).await.map_err(not_extended)?;
+    bucket.update(LAST_PASS, json.into()).await.map_err(not_extended)?;
     Ok(ExtendedLocks { files, locked_until_ms: pass.locked_until() })
 }
 

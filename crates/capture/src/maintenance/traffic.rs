@@ -14,10 +14,10 @@ use eyrie_repository::{Archive, Result, Unguarded};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::if_found;
 use crate::limits::{TRAFFIC_STORED_EVERY, TRAFFIC_STORED_FIRST};
 
 const FILE: &str = "traffic/measured.json";
+const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The name of the archive among the measured buckets.
 pub(crate) const ARCHIVE: &str = "archive";
@@ -57,7 +57,7 @@ impl MeasuredTraffic {
     /// # Errors
     /// The bucket failed.
     pub async fn read(archive: &Archive) -> Result<Self> {
-        let file = if_found(archive.bucket().read(FILE).await)?;
+        let file = archive.bucket().read_updated(FILE, FILE_BYTES_MAX).await?;
         Ok(file.and_then(|file| serde_json::from_slice(&file).ok()).unwrap_or_default())
     }
 
@@ -121,7 +121,7 @@ impl TrafficMeter {
         measured.current.ms += u64::try_from((now - self.since).as_millis()).unwrap_or_default();
         measured.until_ms = UnixMillis::now().0;
 
-        self.archive.put(FILE, serde_json::to_vec(&measured).unwrap_or_default()).await?;
+        self.archive.update(FILE, serde_json::to_vec(&measured).unwrap_or_default().into()).await?;
         (self.since, self.buckets) = (now, buckets);
         Ok(())
     }

@@ -166,9 +166,8 @@ impl Copier {
     /// Copies an object again whose file in the archive is damaged. Accepts only the recorded content, and keeps
     /// its kind of hash.
     pub(super) async fn repair(&self, path: &str, content: &Content) -> Result<Entry, CopyFault> {
-        let other_content = CopyFault::Missed(Miss::OtherContent);
         if !self.has_hash(path, content.hash).await? {
-            return Err(other_content);
+            return Err(CopyFault::Missed(Miss::OtherContent));
         }
         let source = SourcePath::new(path).map_err(invalid_name)?;
         let damaged = content.stored.clone();
@@ -179,16 +178,27 @@ impl Copier {
         // can a part of a pack be replaced.
         let is_packed = names::packed_at(&damaged).is_some();
         if is_packed || !self.seal_to.is_empty() || Encoding::of(&damaged) != Encoding::default() {
-            let copied = self.stream(path, reading, content.version, kind).await?;
-            return if copied.hash == content.hash { Ok(copied) } else { Err(other_content) };
+            return self.copy_again(path, content, reading).await;
         }
         // The source may have changed since it was hashed. The stream then fails before the file is replaced.
         let check = Check::of(content.hash);
         let bytes = download::verified(Box::pin(reading.bytes.map_err(Error::from)), path.to_owned(), check);
         let hash = blocks::choose_hash(kind, content.len);
-        let written =
-            self.to.write_hashed(damaged.as_str(), bytes, Some(content.len), hash).await.map_err(of_upload)?;
+        let written = match self.to.write_hashed(damaged.as_str(), bytes, Some(content.len), hash).await {
+            Err(Error {
+                kind: ErrorKind::Storage(storage::ErrorKind::Locked | storage::ErrorKind::Denied), ..
+            }) => {
+                return self.copy_again(path, content, self.open(path).await?).await;
+            }
+            written => written.map_err(of_upload)?,
+        };
         Ok(Entry { proof: content.proof, ..describe_unencoded(source, kind, written, damaged) })
+    }
+
+    /// Copies the recorded content under a new name.
+    async fn copy_again(&self, path: &str, content: &Content, reading: Reading) -> Result<Entry, CopyFault> {
+        let copied = self.stream(path, reading, content.version, content.hash.kind()).await?;
+        if copied.hash == content.hash { Ok(copied) } else { Err(CopyFault::Missed(Miss::OtherContent)) }
     }
 
     /// Copies everything below a path. The content is known from a listing only, so an object in it never counts as

@@ -129,8 +129,23 @@ pub(super) const USE_IAM: &[(&str, &str, &str)] = &[
     ("minio.backupUseIAM", "MINIO_BACKUP_USE_IAM", "backup.storage.auth.type"),
 ];
 
-/// v1 keys that are accepted without a v2 equivalent.
-pub(super) const V1_SPECIAL: &[&str] = &["minio.crossStorage", "http.enabled", "http.simpleResponse", "configVersion"];
+/// The v1 boolean that v2 replaced with `transfer.mode`.
+pub(super) const CROSS_STORAGE: &str = "minio.crossStorage";
+
+/// v1 keys of milvus-backup's server that have no v2 equivalent, and no effect here.
+pub(super) const V1_WITHOUT_EFFECT: &[&str] = &["http.enabled", "http.simpleResponse"];
+
+/// The beginnings of the v2 keys that have no effect here.
+pub(super) const WITHOUT_EFFECT: &[&str] = &[
+    "log.",
+    "server.",
+    "zillizCloud.",
+    "milvus.replicate.",
+    "milvus.storage.auth.endpoint",
+    "backup.storage.auth.endpoint",
+    "backup.concurrency.segments",
+    "transfer.multipartCopyThresholdMiB",
+];
 
 /// Keys that no release of milvus-backup accepts but whose intent is clear: typed key, v1 name, v2 name.
 pub(super) const MEANT: &[(&str, &str, &str)] = &[

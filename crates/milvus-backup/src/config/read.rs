@@ -6,7 +6,7 @@ use std::path::Path;
 use eyrie_text::yaml::{self, Kind, Node};
 
 use super::invalid;
-use super::keys::{KEYS, Key, MEANT, OUTDATED, USE_IAM, V1_ALSO, V1_SPECIAL};
+use super::keys::{CROSS_STORAGE, KEYS, Key, MEANT, OUTDATED, USE_IAM, V1_ALSO, V1_WITHOUT_EFFECT, WITHOUT_EFFECT};
 use super::settings::Settings;
 use crate::Result;
 
@@ -74,7 +74,7 @@ pub fn file(path: &Path) -> Result<(String, String)> {
 /// # Errors
 /// The file is not valid YAML, or a value is invalid.
 pub fn read(given: &ConfigSources) -> Result<Read> {
-    let mut gather = Gather { values: Values::new(), warnings: Vec::new(), first: true };
+    let mut gather = Gather { values: Values::new(), warnings: Vec::new(), ignored: Vec::new(), first: true };
     if let Some((name, text)) = &given.file {
         gather.file(name, text)?;
     }
@@ -82,6 +82,7 @@ pub fn read(given: &ConfigSources) -> Result<Read> {
     for set in &given.set {
         gather.set(set)?;
     }
+    gather.name_ignored();
     let not_default = gather.values.iter().map(|(name, (value, _))| (*name, value.clone())).collect();
     for key in KEYS {
         if let (Some(default), false) = (key.default, gather.values.contains_key(key.name)) {
@@ -95,6 +96,8 @@ pub fn read(given: &ConfigSources) -> Result<Read> {
 struct Gather {
     values: Values,
     warnings: Vec<String>,
+    /// Keys that were given, and have no effect.
+    ignored: Vec<&'static str>,
     first: bool,
 }
 
@@ -159,8 +162,12 @@ impl Gather {
             self.put(name, value, place);
         } else if let Some((_, _, name)) = USE_IAM.iter().find(|(v1, ..)| is(v1)) {
             self.use_iam(name, &value, place)?;
-        } else if V1_SPECIAL.iter().any(|known| is(known)) {
-            // No effect: copies are server-side wherever the store supports it.
+        } else if is(CROSS_STORAGE) {
+            self.cross_storage(&value, place)?;
+        } else if let Some(name) = V1_WITHOUT_EFFECT.iter().find(|known| is(known)) {
+            self.ignored.push(name);
+        } else if is("configVersion") {
+            // It has decided how the other keys are read.
         } else if is("milvus.authorization") {
             let (user, password) = value.split_once(':').ok_or_else(|| invalid(place, "expected user:password"))?;
             self.put("milvus.user", user.to_owned(), place);
@@ -205,6 +212,26 @@ impl Gather {
         Ok(())
     }
 
+    fn cross_storage(&mut self, value: &str, place: &str) -> Result<()> {
+        let wrong = || invalid(place, format!("`{value}` is neither true nor false"));
+        if !value.is_empty() && eyrie_text::truth(value).ok_or_else(wrong)? {
+            self.put("transfer.mode", "streaming".into(), place);
+        }
+        Ok(())
+    }
+
+    /// Names in one warning the settings that differ from their defaults, and have no effect.
+    fn name_ignored(&mut self) {
+        for key in KEYS.iter().filter(|key| WITHOUT_EFFECT.iter().any(|start| key.name.starts_with(start))) {
+            if self.values.get(key.name).is_some_and(|(value, _)| Some(value.as_str()) != key.default) {
+                self.ignored.push(if self.first { key.v1 } else { key.name });
+            }
+        }
+        if !self.ignored.is_empty() {
+            self.warnings.push(format!("Eyrie ignores these settings of milvus-backup: {}", self.ignored.join(", ")));
+        }
+    }
+
     fn environment(&mut self, env: &BTreeMap<String, String>) -> Result<()> {
         for key in KEYS {
             let variable = if self.first { key.v1_env } else { key.v2_env };
@@ -238,6 +265,9 @@ impl Gather {
         let is = |name: &str| !name.is_empty() && name.eq_ignore_ascii_case(key.trim());
         if let Some((_, _, name)) = USE_IAM.iter().find(|(v1, variable, _)| is(v1) || is(variable)) {
             return self.use_iam(name, value, &place);
+        }
+        if is(CROSS_STORAGE) {
+            return self.cross_storage(value, &place);
         }
         let found = KEYS.iter().find(|k| [k.name, k.v1, k.v1_env, k.v2_env].into_iter().any(is)).map(|key| key.name);
         let also = V1_ALSO.iter().find(|(name, _)| is(name)).map(|(_, name)| *name);

@@ -88,6 +88,21 @@ fn the_guides_keys_are_understood_and_the_right_ones_named() {
 }
 
 #[test]
+fn every_key_changes_the_settings_or_is_named_as_ignored() {
+    let crossed = given("minio: {crossStorage: true}", &[], &[]).unwrap();
+    assert!(!crossed.settings.server_side_copy && crossed.given["transfer.mode"] == "streaming");
+
+    let readers = [include_str!("settings.rs"), include_str!("storage.rs")].concat();
+    for key in super::keys::KEYS {
+        let in_section = key.name.trim_start_matches("milvus.storage.").trim_start_matches("backup.storage.");
+        let is_read = [key.name, in_section].iter().any(|name| readers.contains(&format!("\"{name}\"")));
+        let read = given("configVersion: v2", &[], &[&format!("{}=7", key.name)]);
+        let is_named = read.is_ok_and(|read| read.warnings.iter().any(|warning| warning.contains(key.name)));
+        assert_ne!(is_read, is_named, "{}", key.name);
+    }
+}
+
+#[test]
 fn the_second_generation_is_read_whole() {
     let read = given(SECOND, &[], &[]).unwrap();
     assert!(!read.first_generation && read.warnings.is_empty(), "{:?}", read.warnings);

@@ -18,9 +18,9 @@ use eyrie_object_storage::ids;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
-use crate::limits::{WORKING_DEAD_MAX, WORKING_EVERY};
+use crate::limits::{META_LEN_MAX, WORKING_DEAD_MAX, WORKING_EVERY};
 use crate::repository::checksums::short_hash;
-use crate::repository::{delete_in_order, read_optional, read_record};
+use crate::repository::delete_in_order;
 use crate::{Error, locked};
 
 /// Owner and heartbeat of a lock; times in milliseconds since the Unix epoch.
@@ -61,7 +61,7 @@ pub struct LockGuard {
     key: String,
     /// Whether a stale lock was taken over.
     took_over: bool,
-    _writer: ActiveRun,
+    writer: ActiveRun,
 }
 
 impl LockGuard {
@@ -80,9 +80,9 @@ impl LockGuard {
         }
         let took_over = LockGuard::fence(bucket, key, &working, &taken).await?;
         if took_over {
-            bucket.put(key, working.bytes()).await?;
+            bucket.update(key, working.bytes().into()).await?;
         }
-        match read_record::<LockRecord>(bucket, key).await? {
+        match LockRecord::read(bucket, key).await? {
             Some(found) if found.writer == working.writer => {}
             found => {
                 let other = found.as_ref().map_or("another run", |found| &found.writer);
@@ -91,7 +91,7 @@ impl LockGuard {
         }
         let mut renewal = JoinSet::new();
         renewal.spawn(heartbeat(bucket.clone(), key.to_owned(), working));
-        Ok(LockGuard { renewal, bucket: bucket.clone(), key: key.to_owned(), took_over, _writer: writer })
+        Ok(LockGuard { renewal, bucket: bucket.clone(), key: key.to_owned(), took_over, writer })
     }
 
     /// Creates the lock or takeover object; returns whether it took over a stale lock, whose record is still at `key`.
@@ -107,7 +107,7 @@ impl LockGuard {
                 Created::New | Created::Same => return Ok(place != key),
                 Created::Conflict => {}
             }
-            place = match read_optional(bucket, &place).await? {
+            place = match bucket.read_updated(&place, META_LEN_MAX).await? {
                 Some(there) => match serde_json::from_slice::<LockRecord>(&there) {
                     Ok(found) if found.is_alive() => return Err(Unclaimed::Taken(taken(&found.writer))),
                     // An unreadable record counts as stale.
@@ -126,11 +126,21 @@ impl LockGuard {
     /// The storage failed; a stale lock remains.
     pub async fn give_back(mut self) -> storage::Result<()> {
         self.renewal.abort_all();
+        match self.delete().await {
+            // This is no record, so the lock is stale at once.
+            Err(error) if error.kind == storage::ErrorKind::Locked => {
+                self.bucket.update(&self.key, serde_json::json!({"released": self.writer.0}).to_string().into()).await
+            }
+            deleted => deleted,
+        }
+    }
+
+    async fn delete(&self) -> storage::Result<()> {
         if self.took_over {
             delete_in_order(&self.bucket, &after_prefix(&self.key)).await?;
         }
         // Delete the lock last: takeover objects refer to it.
-        self.bucket.delete(&self.key).await
+        self.bucket.delete_updated(&self.key).await
     }
 }
 
@@ -149,7 +159,7 @@ async fn heartbeat(bucket: Bucket, key: String, mut working: LockRecord) {
         tokio::time::sleep(WORKING_EVERY).await;
         working.beat_ms = UnixMillis::now().unsigned();
         // Ignore errors: the lock becomes stale only after three missed heartbeats.
-        let _ = bucket.put(&key, working.bytes()).await;
+        let _ = bucket.update(&key, working.bytes().into()).await;
     }
 }
 
@@ -173,9 +183,14 @@ impl Drop for ActiveRun {
 static ACTIVE_RUNS: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
 impl LockRecord {
+    /// `None` if there is none, or it cannot be parsed.
+    async fn read(bucket: &Bucket, key: &str) -> storage::Result<Option<Self>> {
+        Ok(bucket.read_updated(key, META_LEN_MAX).await?.and_then(|bytes| serde_json::from_slice(&bytes).ok()))
+    }
+
     /// The owner of a lock, if it may still be active. An unreadable record has none.
     pub(crate) async fn find_owner(bucket: &Bucket, key: &str) -> storage::Result<Option<String>> {
-        let record = read_record::<LockRecord>(bucket, key).await?;
+        let record = LockRecord::read(bucket, key).await?;
         Ok(record.filter(LockRecord::is_alive).map(|record| record.writer))
     }
 

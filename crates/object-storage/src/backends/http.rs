@@ -68,6 +68,11 @@ pub(crate) fn local_client() -> Result<reqwest::Client, StoreError> {
     client.build().map_err(|error| StoreError::config(format!("cannot create an HTTP client: {}", chain(&error))))
 }
 
+/// Whether all three clouds document this status as a reason to repeat a request.
+pub(crate) fn is_transient(status: http::StatusCode) -> bool {
+    matches!(status.as_u16(), 408 | 429 | 500 | 502..=506 | 508..)
+}
+
 /// Classifies a request to `server` that got no complete response.
 pub(crate) fn broken(server: &str, error: reqwest::Error) -> StoreError {
     // The URL may be signed, which makes it a secret while the signature is valid.

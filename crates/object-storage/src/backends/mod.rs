@@ -6,6 +6,7 @@ pub(crate) mod http;
 pub(crate) mod memory;
 pub(crate) mod remote;
 pub(crate) mod remote_names;
+mod remote_signing;
 mod remote_traffic;
 pub(crate) mod s3;
 pub(crate) mod xml;

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use base64::Engine;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::BoxStream;
@@ -15,17 +14,20 @@ use opendal::layers::{RetryEvent, RetryLayer};
 use opendal::options::{ListOptions, WriteOptions};
 use opendal::{HttpTransporter, Metadata, OperationContext, Operator, Writer, services};
 use opendal_http_transport_reqwest::ReqwestTransport;
+use reqsign_core::StaticEnv;
 use tokio::sync::mpsc;
 
-use super::azure::{FROZEN, SharedKey};
+use super::azure::FROZEN;
 use super::http::{chain, client, plain_cause};
 use super::remote_names::{CONTAINER, Cloud, ExactNames, NO_GENERATION, passed, passed_prefix, true_name};
+use super::remote_signing::{Signer, Signing, Unsigned};
 use super::remote_traffic::Counting;
 use super::s3::no_address;
 use crate::ErrorKind;
 use crate::bucket::retry::Attempts;
 use crate::bucket::{BucketUrl, RetryConfig};
 use crate::config::BucketConfig;
+use crate::credentials::{azure, google};
 use crate::key::Key;
 use crate::limits::{PARTS_AT_ONCE, THROTTLED_MAX};
 use crate::object_store::{
@@ -48,16 +50,22 @@ impl Remote {
     ///
     /// # Errors
     /// A description of the invalid setting or secret.
-    pub(crate) fn new(config: &BucketConfig) -> Result<Self, StoreError> {
-        let sender = ReqwestTransport::new(client(config, reqwest::redirect::Policy::default())?);
-        let (operator, store, cloud) = match &config.url {
-            BucketUrl::Gcs { bucket, .. } => gcs(config, bucket)?,
-            BucketUrl::Azure { bucket, .. } => azure(config, bucket)?,
+    pub(crate) fn new(config: &BucketConfig, env: &StaticEnv) -> Result<Self, StoreError> {
+        let http = client(config, reqwest::redirect::Policy::default())?;
+        let (cloud, signer, (operator, store)) = match &config.url {
+            BucketUrl::Gcs { bucket, .. } => {
+                let signer = google::identity(config, &http, env)?.map_or(Signer::Nobody, Signer::Google);
+                (Cloud::Google, signer, open_gcs(config, bucket)?)
+            }
+            BucketUrl::Azure { bucket, .. } => {
+                let opened = open_azure(config, bucket, env)?;
+                (Cloud::Azure, Signer::Azure(azure::identity(config, &http, env)?), opened)
+            }
             _ => return Err(StoreError::config("internal error: wrong client for this address")),
         };
         let attempts = Attempts::of(config);
-        let sender = Counting { sender, link: attempts.link };
-        let transport = HttpTransporter::new(ExactNames { sender, cloud });
+        let sender = Counting { sender: ReqwestTransport::new(http), link: attempts.link };
+        let transport = HttpTransporter::new(ExactNames { sender: Signing { sender, signer }, cloud });
         let once = operator.with_context(OperationContext::new().with_http_transport(transport));
         Ok(Self { again: with_retries(&once, attempts).0, once, attempts, store })
     }
@@ -103,73 +111,25 @@ fn count_retries(retry: &RetryConfig) -> usize {
     if retry.attempts == 1 { 0 } else { times }
 }
 
-fn gcs(config: &BucketConfig, bucket: &str) -> Result<(Operator, StoreId, Cloud), StoreError> {
-    if config.access_key.is_some() || config.session_token.is_some() {
-        return Err(StoreError::config(
-            "for gs://, set `secret-key` to the service account's JSON; `access-key` and `session-token` are not supported",
-        ));
-    }
-    let mut builder = services::Gcs::default().bucket(bucket);
+fn open_gcs(config: &BucketConfig, bucket: &str) -> Result<(Operator, StoreId), StoreError> {
+    let mut builder = services::Gcs::default().bucket(bucket).skip_signature();
     if let Some(endpoint) = &config.endpoint {
         builder = builder.endpoint(endpoint);
     }
-    if let Some(source) = &config.secret_key {
-        let account = source.reveal()?;
-        if !is_google_account(&account) {
-            return Err(StoreError::config(format!(
-                "`secret-key` ({source}) is not a Google service account key (JSON)"
-            )));
-        }
-        // The library ignores invalid accounts and would use other credentials found on this machine.
-        let account = base64::engine::general_purpose::STANDARD.encode(account);
-        builder = builder.credential(&account).disable_config_load().disable_vm_metadata();
-    } else if config.endpoint.as_deref().is_some_and(|endpoint| endpoint.starts_with("http://")) {
-        // An emulator: it needs no credentials, and tokens must not be sent unencrypted.
-        builder = builder.skip_signature();
-    }
     let endpoint = config.endpoint.clone().unwrap_or_default();
-    let store = StoreId::Other { scheme: "gs", endpoint, bucket: bucket.to_owned() };
-    Ok((operator(builder)?, store, Cloud::Google))
+    Ok((operator(builder)?, StoreId::Other { scheme: "gs", endpoint, bucket: bucket.to_owned() }))
 }
 
-/// Whether the text is a Google credentials file: a JSON object with a type.
-fn is_google_account(text: &str) -> bool {
-    serde_json::from_str::<serde_json::Value>(text).is_ok_and(|account| account["type"].is_string())
-}
-
-fn azure(config: &BucketConfig, bucket: &str) -> Result<(Operator, StoreId, Cloud), StoreError> {
-    if config.session_token.is_some() {
-        return Err(StoreError::config(
-            "for az://, set `access-key` to the storage account and `secret-key` to its key; `session-token` is not supported",
-        ));
-    }
-    let env = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-    let mut builder = services::Azblob::default().container(bucket);
-    let account = match &config.access_key {
-        Some(source) => Some(source.reveal()?),
-        None => env("AZURE_STORAGE_ACCOUNT_NAME").or_else(|| env("AZURE_STORAGE_ACCOUNT")),
-    };
-    let key = match &config.secret_key {
-        Some(source) => Some(source.reveal()?),
-        None => env("AZURE_STORAGE_ACCOUNT_KEY").or_else(|| env("AZURE_STORAGE_KEY")),
-    };
-    let endpoint =
-        config.endpoint.clone().or_else(|| account.as_ref().map(|a| format!("https://{a}.blob.core.windows.net")));
-    let endpoint = endpoint.ok_or_else(|| {
+fn open_azure(config: &BucketConfig, bucket: &str, env: &StaticEnv) -> Result<(Operator, StoreId), StoreError> {
+    let of_account =
+        azure::find_account(config, env)?.map(|account| format!("https://{account}.blob.core.windows.net"));
+    let endpoint = config.endpoint.clone().or(of_account).ok_or_else(|| {
         StoreError::config(
             "az:// needs the storage account: set `access-key`, `endpoint` or AZURE_STORAGE_ACCOUNT_NAME",
         )
     })?;
-    builder = builder.endpoint(&endpoint);
-    if let Some(account) = account {
-        builder = builder.account_name(&account);
-    }
-    if let Some(key) = &key {
-        builder = builder.account_key(key);
-    }
-    let signing = key.as_deref().map(SharedKey::new).transpose()?;
-    let store = StoreId::Other { scheme: "az", endpoint, bucket: bucket.to_owned() };
-    Ok((operator(builder)?, store, Cloud::Azure(signing)))
+    let builder = services::Azblob::default().container(bucket).endpoint(&endpoint).skip_signature();
+    Ok((operator(builder)?, StoreId::Other { scheme: "az", endpoint, bucket: bucket.to_owned() }))
 }
 
 fn operator(builder: impl opendal::Builder) -> Result<Operator, StoreError> {
@@ -275,13 +235,7 @@ impl ObjectStore for Remote {
         if from.body.store() != self.store {
             return Ok(false);
         }
-        match self.once.copy(&path(from.key)?, &path(key)?).await {
-            Ok(_) => Ok(true),
-            Err(error) if error.kind() == opendal::ErrorKind::Unsupported => Ok(false),
-            // A copy may need more permissions than reading and writing: the caller streams it instead.
-            Err(error) if fault(&error).kind == ErrorKind::Denied => Ok(false),
-            Err(error) => Err(fault(&error)),
-        }
+        Ok(self.once.copy(&path(from.key)?, &path(key)?).await.map(|_| true)?)
     }
 
     async fn create_bucket(&self) -> Result<(), StoreError> {
@@ -345,10 +299,6 @@ fn stat_of(metadata: &Metadata) -> Stat {
     }
 }
 
-/// Replaces the library's message when a request could not be signed.
-const NO_CREDENTIALS: &str =
-    "no credentials found in the configuration, in the environment, or as an identity of this machine";
-
 /// Whether a range started at or after the object's end. The library has no error kind for Azure's response, and
 /// Azurite reports a range that ends before it starts.
 fn is_behind_the_end(error: &opendal::Error) -> bool {
@@ -358,6 +308,9 @@ fn is_behind_the_end(error: &opendal::Error) -> bool {
 
 /// Converts an error of the library. A request that got no response gets a plain cause.
 fn fault(error: &opendal::Error) -> StoreError {
+    if let Some(Unsigned(fault)) = std::error::Error::source(error).and_then(|source| source.downcast_ref()) {
+        return StoreError { passing: error.is_temporary(), ..fault.clone() };
+    }
     let fault = classify(error);
     let is_unsent = fault.kind == ErrorKind::Unavailable && error.message() == "send http request";
     let text = error.to_string();
@@ -369,11 +322,7 @@ fn fault(error: &opendal::Error) -> StoreError {
 
 /// Classifies an error by the store's code, else by its status. Message text is not used where it may contain names.
 fn classify(error: &opendal::Error) -> StoreError {
-    let ErrorMessage { code, text, lacks_credentials } = ErrorMessage::of(error);
-    if lacks_credentials {
-        // The credentials service may have failed temporarily.
-        return StoreError { passing: true, ..StoreError::permanent(ErrorKind::Denied, text) };
-    }
+    let ErrorMessage { code, text } = ErrorMessage::of(error);
     if code == "BlobArchived" {
         return StoreError::frozen(text);
     }
@@ -414,7 +363,9 @@ fn kind_of(code: &str) -> Option<ErrorKind> {
         "AuthenticationFailed"
         | "AuthorizationFailure"
         | "AuthorizationPermissionMismatch"
-        | "InvalidAuthenticationInfo" => Some(ErrorKind::Denied),
+        | "InvalidAuthenticationInfo"
+        | "NoAuthenticationInformation"
+        | "authError" => Some(ErrorKind::Denied),
         "quotaExceeded" => Some(ErrorKind::Full),
         // BlobImmutableDueToPolicy, retentionPolicyNotMet, objectUnderActiveHold
         _ if code_has(&["immutable", "retention", "hold"]) => Some(ErrorKind::Locked),
@@ -426,7 +377,6 @@ fn kind_of(code: &str) -> Option<ErrorKind> {
 struct ErrorMessage {
     code: String,
     text: String,
-    lacks_credentials: bool,
 }
 
 impl ErrorMessage {
@@ -444,7 +394,7 @@ impl ErrorMessage {
             (false, None) => Some(code.clone()),
         };
         if let Some(text) = said {
-            return Self { code, text, lacks_credentials: false };
+            return Self { code, text };
         }
 
         let mut text = match message.trim() {
@@ -454,14 +404,10 @@ impl ErrorMessage {
         if let Some(source) = std::error::Error::source(error) {
             text = format!("{text}: {}", chain(source));
         }
-        // The text may be in the message or in its source, depending on the call.
-        if text.contains("failed to load signing credential") {
-            return Self { code, text: NO_CREDENTIALS.to_owned(), lacks_credentials: true };
-        }
         if let Some(server) = server_of(&error.to_string()) {
             text = format!("{server}: {text}");
         }
-        Self { code, text, lacks_credentials: false }
+        Self { code, text }
     }
 }
 
@@ -512,14 +458,11 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_is_away_is_named_and_missing_credentials_are_too() {
+    fn a_server_that_is_away_is_named() {
         let away = opendal::Error::new(opendal::ErrorKind::Unexpected, "send http request")
             .with_context("url", "http://db.example:9000/bucket?X-Amz-Signature=secret")
             .set_source(std::io::Error::other("connection refused"));
         assert_eq!(fault(&away).cause, "http://db.example:9000: connection refused");
-        let nobody = opendal::Error::new(opendal::ErrorKind::Unexpected, "signing http request")
-            .set_source(std::io::Error::other("failed to load signing credential"));
-        assert_eq!((fault(&nobody).kind, &*fault(&nobody).cause), (ErrorKind::Denied, NO_CREDENTIALS));
     }
 
     #[test]

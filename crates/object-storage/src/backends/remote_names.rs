@@ -13,7 +13,7 @@ use http::{HeaderValue, Request, Response, Uri};
 use opendal::{Buffer, Error, ErrorKind, HttpBody, HttpTransport};
 use percent_encoding::{AsciiSet, utf8_percent_encode};
 
-use super::azure::{self, SharedKey};
+use super::azure;
 use super::http::{PATH, QUERY};
 use crate::limits::STORE_COPY_ASKED_EVERY;
 
@@ -82,8 +82,7 @@ fn named(text: &str, escaped: &'static AsciiSet) -> Option<String> {
 #[derive(Debug)]
 pub(crate) enum Cloud {
     Google,
-    /// With the account key that signs requests, if there is one.
-    Azure(Option<SharedKey>),
+    Azure,
 }
 
 /// A transport that sends the library's requests with the original names.
@@ -120,12 +119,9 @@ impl<T: HttpTransport> ExactNames<T> {
         loop {
             tokio::time::sleep(STORE_COPY_ASKED_EVERY).await;
             let (mut parts, ()) = Request::head(sent.uri.clone()).body(()).map_err(invalid)?.into_parts();
-            for name in ["authorization", "x-ms-version", "x-ms-date"] {
-                if let Some(value) = sent.headers.get(name) {
-                    parts.headers.insert(name, value.clone());
-                }
+            if let Some(version) = sent.headers.get("x-ms-version") {
+                parts.headers.insert("x-ms-version", version.clone());
             }
-            self.cloud.sign(&mut parts)?;
             let response = self.sender.fetch(Request::from_parts(parts, Buffer::new())).await?;
             match status_of_copy(&response) {
                 Some("pending") => {}
@@ -152,7 +148,7 @@ impl Cloud {
     /// Replaces tokens with names and returns whether the request is a listing.
     fn prepare(&self, parts: &mut Parts) -> opendal::Result<bool> {
         if parts.uri.path().ends_with(CONTAINER) {
-            return self.address_container(parts).map(|()| false);
+            return Self::address_container(parts).map(|()| false);
         }
         if let Some(address) = parts.uri.to_string().strip_suffix(&format!("&ifGenerationNotMatch={NO_GENERATION}")) {
             parts.uri = address.parse().map_err(invalid)?;
@@ -160,11 +156,11 @@ impl Cloud {
         let query = parts.uri.query().unwrap_or_default();
         let (is_listing, path_set) = match self {
             Self::Google => (parts.method == http::Method::GET && parts.uri.path().ends_with("/o"), QUERY),
-            Self::Azure(_) => (query.split('&').any(|pair| pair == "comp=list"), PATH),
+            Self::Azure => (query.split('&').any(|pair| pair == "comp=list"), PATH),
         };
         let path = named(parts.uri.path(), path_set);
         let mut changed = named(query, QUERY);
-        if is_listing && self.can_sign(parts) && matches!(self, Self::Azure(_)) {
+        if is_listing && matches!(self, Self::Azure) {
             // Accounts without a hierarchical namespace mark folders by metadata.
             changed = Some(format!("{}&include=metadata", changed.as_deref().unwrap_or(query)));
         }
@@ -181,31 +177,16 @@ impl Cloud {
         if let Some(source) = source {
             parts.headers.insert(COPY_SOURCE, HeaderValue::from_str(&source).map_err(invalid)?);
         }
-        self.sign(parts)?;
         Ok(is_listing)
     }
 
     /// Turns the upload of an empty blob into the creation of its container, for which the library has no call.
-    fn address_container(&self, parts: &mut Parts) -> opendal::Result<()> {
+    fn address_container(parts: &mut Parts) -> opendal::Result<()> {
         let address = parts.uri.to_string().replacen(&format!("/{CONTAINER}"), "", 1);
         let separator = if parts.uri.query().is_some() { '&' } else { '?' };
         parts.uri = format!("{address}{separator}restype=container").parse().map_err(invalid)?;
         parts.headers.remove("x-ms-blob-type");
-        self.sign(parts)
-    }
-
-    /// Whether the request can be signed again after a change, if that is necessary.
-    fn can_sign(&self, parts: &Parts) -> bool {
-        !SharedKey::has_signed(parts) || matches!(self, Self::Azure(Some(_)))
-    }
-
-    /// Signs a modified request again if its signature covers the change. OAuth tokens don't.
-    fn sign(&self, parts: &mut Parts) -> opendal::Result<()> {
-        match self {
-            _ if !SharedKey::has_signed(parts) => Ok(()),
-            Self::Azure(Some(key)) => key.sign(parts).map_err(invalid),
-            _ => Err(Error::new(ErrorKind::ConfigInvalid, "this object name can be used only if `secret-key` is set")),
-        }
+        Ok(())
     }
 
     /// Converts the response to a listing page for the library.
@@ -217,7 +198,7 @@ impl Cloud {
         };
         let text = match self {
             Self::Google => google_listing(&text).map_err(|error| unreadable(error.to_string()))?,
-            Self::Azure(_) => {
+            Self::Azure => {
                 azure::listing(&String::from_utf8_lossy(&text)).map_err(|error| unreadable(error.cause))?.into_bytes()
             }
         };
@@ -283,9 +264,9 @@ mod tests {
         assert_eq!(object.0, "http://h/storage/v1/b/b/o/%2Fx%2F%2Fc?alt=media");
         let listing = sent(&Cloud::Google, format!("http://h/storage/v1/b/b/o?prefix={}", passed_prefix("x//")));
         assert_eq!((listing.0.as_str(), listing.2), ("http://h/storage/v1/b/b/o?prefix=x%2F%2F", true));
-        let object = sent(&Cloud::Azure(None), format!("http://h/c/{}", passed("/x//c/")));
+        let object = sent(&Cloud::Azure, format!("http://h/c/{}", passed("/x//c/")));
         assert_eq!((object.0.as_str(), object.1.as_str()), ("http://h/c//x//c/", "http://h/c//c%20"));
-        let listing = sent(&Cloud::Azure(None), "http://h/c?restype=container&comp=list".into());
+        let listing = sent(&Cloud::Azure, "http://h/c?restype=container&comp=list".into());
         assert_eq!((listing.0.as_str(), listing.2), ("http://h/c?restype=container&comp=list&include=metadata", true));
     }
 

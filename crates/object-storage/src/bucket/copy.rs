@@ -141,8 +141,15 @@ impl Bucket {
         let copy = || body.copy(CopySource { body: &*source.shared.body, key: &from_key, stat: &stat }, &to_key);
         // Server-side copies of large objects take long, so the timeout is longer than for other calls.
         let time_limit = self.shared.attempts.waiting(10, stat.len / SLOWEST_SERVER_COPY_BYTES_PER_SEC).timeout;
-        if !self.attempts_within(time_limit, Action::Copy, to, copy).await? {
-            return Ok(None);
+        match self.attempts_within(time_limit, Action::Copy, to, copy).await {
+            Ok(true) => {}
+            Ok(false) => return Ok(None),
+            Err(error) if error.kind == ErrorKind::Damaged => return Err(error),
+            // A copy may need other permissions or features than a read and a write. A fault of either shows again.
+            Err(error) => {
+                log::debug!("{to} is streamed, since the store has not copied it: {}", error.cause);
+                return Ok(None);
+            }
         }
         // The rate limit also applies to server-side copies, by delaying the next call.
         self.pay(usize::try_from(stat.len).unwrap_or(usize::MAX)).await;

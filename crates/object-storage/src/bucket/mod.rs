@@ -28,6 +28,7 @@ mod subfolders;
 mod substitutes;
 mod throttling;
 pub(crate) mod traffic;
+mod updates;
 mod write;
 mod write_id;
 
@@ -54,6 +55,7 @@ use self::retry::Attempts;
 pub use self::retry::RetryConfig;
 pub use self::throttling::{outlast_throttling, report_throttling};
 pub use self::traffic::{CountedTraffic, Traffic};
+pub use self::updates::{newest_versions, updated_name};
 pub use self::write::{Created, Written};
 pub use crate::backends::http::{cause, plain_cause};
 use crate::backends::memory::Memory;

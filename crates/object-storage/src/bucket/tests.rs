@@ -150,7 +150,8 @@ async fn what_does_not_pass_is_not_tried_again_and_says_what_to_do() {
             assert_says!(text, "next_step");
             assert_says!(text, word);
         }
-        assert_eq!(faults.calls(), 2, "{fault:?}");
+        // a locked object is read, since it may have the content already
+        assert_eq!(faults.calls(), 2 + usize::from(kind == ErrorKind::Locked), "{fault:?}");
     }
 }
 

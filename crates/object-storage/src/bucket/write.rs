@@ -51,13 +51,24 @@ impl Bucket {
     /// Writes an object, replacing an existing one. It is durable when this returns.
     ///
     /// # Errors
-    /// [`ErrorKind::Locked`] if the existing object is locked, [`ErrorKind::Full`], and any error of the store.
+    /// [`ErrorKind::Locked`] if a locked object has other content, [`ErrorKind::Full`], and any error of the store.
     pub async fn put(&self, key: &str, bytes: impl Into<Bytes>) -> Result<()> {
         self.put_bytes(key, bytes.into()).await
     }
 
     #[boxed]
     async fn put_bytes(&self, key: &str, bytes: Bytes) -> Result<()> {
+        match self.replace(key, &bytes).await {
+            // an attempt whose response was lost, or an interrupted run, has written it
+            Err(error) if error.kind == ErrorKind::Locked && matches!(self.holds(key, &bytes).await, Ok(true)) => {
+                Ok(())
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// Writes an object even if it has this content already.
+    pub(super) async fn replace(&self, key: &str, bytes: &Bytes) -> Result<()> {
         let full = self.key(key, Action::Write)?;
         self.pay(bytes.len()).await;
         let put = || self.shared.body.put(&full, bytes.clone());
@@ -91,7 +102,7 @@ impl Bucket {
         let time_limit = self.shared.attempts.sending(bytes.len()).timeout;
         let mut budget = Budget::new(self.shared.attempts.retry);
         loop {
-            let create = || self.shared.body.create(&full, bytes.clone());
+            let create = || self.create_once(&full, bytes.clone());
             if self.attempts_within(time_limit, Action::Create, key, create).await? {
                 return Ok(Created::New);
             }
@@ -145,8 +156,10 @@ impl Bucket {
             let name = format!("{PROBE}-{}", ids::random_hex(8));
             let outcome = self.probe(&name).await;
             let key = Key::own(&self.prefix, &name);
-            self.attempts(Action::Delete, &name, || self.shared.body.delete(&key)).await?;
-            outcome
+            match self.attempts(Action::Delete, &name, || self.shared.body.delete(&key)).await {
+                Err(error) if error.kind != ErrorKind::Locked => Err(error),
+                _ => outcome,
+            }
         };
         self.shared.conditional.get_or_try_init(|| probe).await.map(|_| ())
     }
@@ -262,13 +275,21 @@ impl Bucket {
         Ok(rest.is_empty())
     }
 
+    /// A store may report the lock of an existing object before the failed condition.
+    #[boxed]
+    async fn create_once(&self, key: &Key, bytes: Bytes) -> Result<bool, StoreError> {
+        match self.shared.body.create(key, bytes).await {
+            Err(fault) if fault.kind == ErrorKind::Locked && self.shared.body.stat(key).await?.is_some() => Ok(false),
+            outcome => outcome,
+        }
+    }
+
     /// Writes a name twice and returns whether the store rejected the second write.
     async fn probe(&self, name: &str) -> Result<bool> {
         let key = Key::own(&self.prefix, name);
-        let body = &self.shared.body;
         let mut refused = false;
         for text in ["This object shows that a name is written once.", "If this can be read, names are overwritten."] {
-            let create = || body.create(&key, Bytes::from_static(text.as_bytes()));
+            let create = || self.create_once(&key, Bytes::from_static(text.as_bytes()));
             refused = match self.attempts(Action::Create, name, create).await {
                 Ok(created) => !created,
                 Err(error) if error.kind == ErrorKind::Unconditional => return Ok(false),

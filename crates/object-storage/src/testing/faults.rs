@@ -105,6 +105,7 @@ struct State {
     /// Seed, and faults per thousand calls.
     chance: Option<(u64, u32)>,
     dead: bool,
+    are_objects_locked: bool,
     newest: Vec<String>,
     deleted: Vec<Entry>,
     transfer_delay: Option<Duration>,
@@ -147,6 +148,11 @@ impl FaultInjector {
     /// Lets each page of a listing take this long.
     pub fn delay_listings(&self, delay: Duration) {
         self.state.lock().listing_delay = Some(delay);
+    }
+
+    /// While objects are locked, as by a retention policy, an existing one can be neither replaced nor deleted.
+    pub fn lock_objects(&self, are_locked: bool) {
+        self.state.lock().are_objects_locked = are_locked;
     }
 
     /// Removes all faults and restarts a killed process.
@@ -289,6 +295,13 @@ struct FaultBody {
     faults: FaultInjector,
 }
 
+impl FaultBody {
+    async fn refuse_if_locked(&self, key: &Key) -> Result<(), StoreError> {
+        let are_locked = self.faults.state.lock().are_objects_locked;
+        before((are_locked && self.inner.stat(key).await?.is_some()).then_some(Fault::Locked)).await
+    }
+}
+
 #[async_trait]
 impl ObjectStore for FaultBody {
     async fn read(&self, key: &Key, range: ByteRange) -> Result<ObjectReader, StoreError> {
@@ -316,6 +329,7 @@ impl ObjectStore for FaultBody {
     async fn put(&self, key: &Key, bytes: Bytes) -> Result<(), StoreError> {
         let fault = self.faults.meet(Action::Write, key.as_str());
         before(fault).await?;
+        self.refuse_if_locked(key).await?;
         self.faults.wait_for_transfer().await;
         self.inner.put(key, bytes).await?;
         self.faults.wrote(key);
@@ -325,6 +339,7 @@ impl ObjectStore for FaultBody {
     async fn create(&self, key: &Key, bytes: Bytes) -> Result<bool, StoreError> {
         let fault = self.faults.meet(Action::Create, key.as_str());
         before(fault).await?;
+        self.refuse_if_locked(key).await?;
         if fault == Some(Fault::Refused) {
             return Ok(false);
         }
@@ -336,6 +351,7 @@ impl ObjectStore for FaultBody {
     async fn write(&self, key: &Key) -> Result<Box<dyn Parts>, StoreError> {
         let fault = self.faults.meet(Action::Write, key.as_str());
         before(fault).await?;
+        self.refuse_if_locked(key).await?;
         let inner = self.inner.write(key).await?;
         after(fault)?;
         Ok(Box::new(FaultParts { inner, key: key.clone(), faults: self.faults.clone() }) as Box<dyn Parts>)
@@ -368,6 +384,7 @@ impl ObjectStore for FaultBody {
     async fn delete(&self, key: &Key) -> Result<(), StoreError> {
         let fault = self.faults.meet(Action::Delete, key.as_str());
         before(fault).await?;
+        self.refuse_if_locked(key).await?;
         if fault == Some(Fault::Ignored) {
             return Ok(());
         }

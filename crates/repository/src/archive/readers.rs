@@ -10,9 +10,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
+use bytes::Bytes;
 use eyrie_archive::holds::Leased;
 use eyrie_archive::{Catalog, Revision, Scope, TimelineId, UnixMillis};
-use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::bucket::{Bucket, newest_versions, updated_name};
 use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::Reporter;
 use tokio::sync::oneshot;
@@ -106,7 +107,7 @@ impl ReaderLease {
         let bucket = &self.bucket;
         let removals = futures::future::join_all(self.attempted.iter().map(|name| async move {
             if bucket.delete(name).await.is_err() {
-                let _ = bucket.put(name, Vec::new()).await;
+                let _ = bucket.update(name, Bytes::new()).await;
             }
         }));
         let _ = tokio::time::timeout(WAIT_LIMIT, removals).await;
@@ -174,7 +175,7 @@ pub async fn hold_for_recovery(archive: &Archive, point: (TimelineId, Revision),
 /// After a failure, the next call is in time, too.
 pub async fn renew_for_recovery(archive: &Archive) {
     let (bucket, now) = (&archive.bucket, UnixMillis::now());
-    let leases = catalog::list(bucket, FOLDER).await.unwrap_or_default().into_iter();
+    let leases = newest_versions(catalog::list(bucket, FOLDER).await.unwrap_or_default()).into_iter();
     let held = leases.filter(|lease| lease.key.ends_with(OF_RECOVERY) && lease.stat.len > 0);
     let current = held.filter(|lease| modified_at(&lease.stat).is_some_and(|at| now.since(at) < RECOVERY_LEASE_MS));
     let _ = write(bucket, &current.map(|lease| lease.key).collect()).await;
@@ -213,7 +214,7 @@ pub async fn check_point(archive: &Archive, (timeline, revision): (TimelineId, R
 /// # Errors
 /// The bucket failed.
 pub async fn with_readers<'a>(bucket: &Bucket, catalog: &'a Catalog, now: UnixMillis) -> Result<Cow<'a, Catalog>> {
-    let leases = catalog::list(bucket, FOLDER).await?.into_iter().filter(|lease| lease.stat.len > 0);
+    let leases = newest_versions(catalog::list(bucket, FOLDER).await?).into_iter().filter(|lease| lease.stat.len > 0);
     let current =
         leases.filter(|lease| modified_at(&lease.stat).is_none_or(|at| now.since(at) < lifetime_ms(&lease.key)));
     Ok(catalog.with_readers(&Vec::from_iter(current.filter_map(|lease| parse_name(&lease.key)))))
@@ -224,7 +225,9 @@ async fn remove_ended(bucket: &Bucket) {
     let leases = catalog::list(bucket, FOLDER).await.unwrap_or_default();
     let newest = leases.iter().filter_map(|lease| modified_at(&lease.stat)).max().unwrap_or_default();
     for lease in leases {
-        if modified_at(&lease.stat).is_some_and(|at| newest.since(at) >= lifetime_ms(&lease.key)) {
+        let lifetime_ms = lifetime_ms(updated_name(&lease.key));
+        let has_ended = modified_at(&lease.stat).is_some_and(|at| newest.since(at) >= lifetime_ms);
+        if has_ended {
             let _ = bucket.delete(&lease.key).await;
         }
     }
@@ -232,7 +235,7 @@ async fn remove_ended(bucket: &Bucket) {
 
 async fn write(bucket: &Bucket, names: &BTreeSet<String>) -> Result<()> {
     for name in names {
-        bucket.put(name, ids::writer_id().to_string()).await?;
+        bucket.update(name, ids::writer_id().to_string().into()).await?;
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use eyrie_milvus_backup::lock::{LockGuard, Unclaimed};
-use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::bucket::{Bucket, newest_versions};
 use futures::TryStreamExt;
 
 use super::Archive;
@@ -29,7 +29,7 @@ impl UndoFiles<'_> {
     /// The bucket failed.
     pub async fn list(&self) -> Result<Vec<String>> {
         let folder = key_of("");
-        let files: Vec<_> = self.0.list(&folder).try_collect().await?;
+        let files = newest_versions(self.0.list(&folder).try_collect().await?);
         Ok(files.iter().filter_map(|file| file.key.strip_prefix(&folder)).map(str::to_owned).collect())
     }
 
@@ -38,10 +38,7 @@ impl UndoFiles<'_> {
     /// # Errors
     /// It is longer than `len_max`, or the bucket failed.
     pub async fn read(&self, name: &str, len_max: u64) -> Result<Option<Bytes>> {
-        match self.0.read_max(&key_of(name), len_max).await {
-            Err(error) if error.is_not_found() => Ok(None),
-            content => Ok(Some(content?)),
-        }
+        Ok(self.0.read_updated(&key_of(name), len_max).await?)
     }
 
     /// Creates or replaces a file.
@@ -49,12 +46,12 @@ impl UndoFiles<'_> {
     /// # Errors
     /// The bucket failed.
     pub async fn write(&self, name: &str, content: Vec<u8>) -> Result<()> {
-        Ok(self.0.put(&key_of(name), content).await?)
+        Ok(self.0.update(&key_of(name), content.into()).await?)
     }
 
     /// Deletes a file, if that is possible.
     pub async fn remove(&self, name: &str) {
-        let _ = self.0.delete(&key_of(name)).await;
+        let _ = self.0.delete_updated(&key_of(name)).await;
     }
 
     /// Takes a lock.

@@ -5,7 +5,6 @@
 //! the writer sees the takeover, or the successor sees the marker and uses no name that the writer could know.
 
 use eyrie_archive::{Sha256, WriterId};
-use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_repository::Result;
 use eyrie_repository::archive::catalog::{self, is_dead};
@@ -16,11 +15,7 @@ const FOLDER: &str = "deleting/";
 
 /// Stores the marker of a writer.
 pub(super) async fn set(bucket: &Bucket, writer: &WriterId) -> Result<()> {
-    match bucket.put(&name(writer), writer.as_str().as_bytes().to_vec()).await {
-        // it is there from earlier deletions
-        Err(error) if error.kind == storage::ErrorKind::Locked => Ok(()),
-        stored => Ok(stored?),
-    }
+    Ok(bucket.put(&name(writer), writer.as_str().as_bytes().to_vec()).await?)
 }
 
 /// Removes it. One that stays affects only the names of later copies.

@@ -72,7 +72,7 @@ pub(super) async fn send(bucket: &Bucket, to: &WriterId, request: &Request, limi
 
     // The request goes first, so that a writer that comes late finds none. The writer removes what is left.
     if bucket.delete(&format!("{name}{REQUEST}")).await.is_ok() {
-        let _ = bucket.delete(&format!("{name}{RESPONSE}")).await;
+        let _ = bucket.delete_updated(&format!("{name}{RESPONSE}")).await;
     }
     delivery
 }
@@ -83,7 +83,7 @@ async fn await_response(bucket: &Bucket, to: &WriterId, file: &str, limit: Durat
     loop {
         tokio::time::sleep(RESPONSE_POLL).await;
         let has_exited = is_dead(to);
-        let bytes = if_found(bucket.read_max(file, FILE_BYTES_MAX).await)?;
+        let bytes = bucket.read_updated(file, FILE_BYTES_MAX).await?;
         let response = bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok());
 
         match response {
@@ -157,13 +157,13 @@ where
         let mut count = 0;
         while tokio::time::timeout(HEARTBEAT_EVERY, &mut has_ended).await.is_err() {
             count += 1;
-            let _ = bucket.put(&response_file, encode(&Response::Working(count))).await;
+            let _ = bucket.update(&response_file, encode(&Response::Working(count)).into()).await;
         }
     };
     let response = tokio::join!(work, heartbeats).0.map_or_else(|error| describe_failure(&error), Response::Done);
     let mut response = json!(response);
     remove_flags(&mut response);
-    Ok(bucket.put(&response_file, encode(&response)).await?)
+    Ok(bucket.update(&response_file, encode(&response).into()).await?)
 }
 
 fn describe_failure(error: &Error) -> Response {

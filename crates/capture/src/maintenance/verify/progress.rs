@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::limits::PASS_PAUSE_MAX_MS;
 
 const NAME: &str = "verify/progress.json";
+const FILE_BYTES_MAX: u64 = 1 << 30;
 
 /// The two places. It has the path of the file on this machine.
 #[derive(Debug)]
@@ -33,7 +34,8 @@ struct Saved<P> {
 impl ProgressStore {
     /// The newer of the two, unless its pass has ended or was abandoned.
     pub(super) async fn load(&self, bucket: &Bucket) -> Option<PassProgress> {
-        let files = [bucket.read(NAME).await.ok().map(|bytes| bytes.to_vec()), std::fs::read(&self.0).ok()];
+        let archived = bucket.read_updated(NAME, FILE_BYTES_MAX).await.ok().flatten();
+        let files = [archived.map(|bytes| bytes.to_vec()), std::fs::read(&self.0).ok()];
         let address = bucket.to_string();
         let saved =
             files.iter().flatten().filter_map(|bytes| serde_json::from_slice::<Saved<PassProgress>>(bytes).ok());
@@ -56,7 +58,7 @@ impl ProgressStore {
         }
         // an append-only backup may not delete it
         let content = serde_json::to_vec(&Saved::now(bucket, progress)).unwrap_or_default();
-        if let Err(error) = bucket.put(NAME, content).await {
+        if let Err(error) = bucket.update(NAME, content.into()).await {
             log::debug!("cannot write {NAME}: {error}");
         }
     }

@@ -22,6 +22,8 @@ use crate::limits::FINDINGS_LISTED_MAX;
 
 /// Shards that the error of the final step names.
 const FAULTS_SHOWN: usize = 10;
+/// A result lists the chains that its shard has read.
+const RESULT_BYTES_MAX: u64 = 1 << 30;
 /// Replaces a result that was recorded, and can't be deleted.
 const WITHDRAWN: &str = "null";
 
@@ -39,7 +41,7 @@ pub async fn verify_shard(archive: &Archive, shard: Shard, reporter: &Reporter) 
     archive.read_catalog().await?;
     let bucket = archive.bucket();
     // an earlier result must not stand in for a run that fails; it also shows at once whether results can be written
-    bucket.put(&name(shard), "{}").await?;
+    bucket.update(&name(shard), "{}".into()).await?;
 
     let began_ms = UnixMillis::now();
     let mut report = verify_state(archive, CheckDepth::Data, Some(Coverage::Shard(shard)), reporter).await?;
@@ -62,7 +64,7 @@ pub async fn verify_shard(archive: &Archive, shard: Shard, reporter: &Reporter) 
     };
     let json = serde_json::to_vec(&result)
         .map_err(|cause| Error::new(ErrorKind::Internal, cause.to_string()).caused_by(cause))?;
-    bucket.put(&name(shard), json).await?;
+    bucket.update(&name(shard), json.into()).await?;
     Ok((report, true))
 }
 
@@ -125,18 +127,15 @@ fn incomplete(catalog: &Catalog, count: u32, faults: &[(Shard, Option<&str>)]) -
 pub async fn remove_results(archive: &Archive, count: u32) {
     let bucket = archive.bucket();
     for name in (1..=count).map(|number| name(Shard { number, count })) {
-        if bucket.delete(&name).await.is_err() {
-            let _ = bucket.put(&name, WITHDRAWN).await;
+        if bucket.delete_updated(&name).await.is_err() {
+            let _ = bucket.update(&name, WITHDRAWN.into()).await;
         }
     }
 }
 
 async fn read_result(bucket: &Bucket, catalog: &Catalog, shard: Shard) -> Result<ShardOutcome> {
-    let bytes = match bucket.read(&name(shard)).await {
-        Err(error) if error.is_not_found() => return Ok(Err(None)),
-        Ok(bytes) if bytes == WITHDRAWN => return Ok(Err(None)),
-        read => read?,
-    };
+    let stored = bucket.read_updated(&name(shard), RESULT_BYTES_MAX).await?;
+    let Some(bytes) = stored.filter(|bytes| bytes != WITHDRAWN) else { return Ok(Err(None)) };
     let Ok(result) = serde_json::from_slice::<ShardResult>(&bytes) else {
         return Ok(Err(Some("it is running, or has failed")));
     };

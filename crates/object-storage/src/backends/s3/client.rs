@@ -9,11 +9,10 @@ use bytes::Bytes;
 use md5::{Digest, Md5};
 use parking_lot::RwLock;
 use reqsign_aws_v4::{Credential, RequestSigner};
-use reqsign_core::{Context, SignRequest};
+use reqsign_core::{Context, SignRequest, StaticEnv};
 use reqwest::redirect::Policy;
 use reqwest::{Method, Response};
 
-use super::identity::Identity;
 use super::place::{BucketAddress, no_address};
 use super::response::ErrorResponse;
 use crate::ErrorKind;
@@ -22,6 +21,7 @@ use crate::bucket::BucketConfig;
 use crate::bucket::hash::run_hashing;
 use crate::bucket::link::Link;
 use crate::bucket::traffic::Request;
+use crate::credentials::{Identity, aws};
 use crate::limits::RESPONSE_BYTES_MAX;
 use crate::store_error::StoreError;
 
@@ -95,7 +95,7 @@ struct Shared {
     place: BucketAddress,
     /// The configured region, until the store names another one.
     region: RwLock<String>,
-    identity: Identity,
+    identity: Identity<Credential>,
     /// Whether a response came from MinIO.
     is_minio: AtomicBool,
     /// Whether it has accepted a part without confirming its CRC-32C.
@@ -107,11 +107,11 @@ impl Client {
     ///
     /// # Errors
     /// A description of the invalid setting or secret.
-    pub(super) fn new(config: &BucketConfig, bucket: &str) -> Result<Self, StoreError> {
+    pub(super) fn new(config: &BucketConfig, bucket: &str, env: &StaticEnv) -> Result<Self, StoreError> {
         // A request signed for one server is invalid on another.
         let http = client(config, Policy::none())?;
         let (place, region) = BucketAddress::of(config, bucket, |name| std::env::var(name).ok());
-        let identity = Identity::of(config, &http)?;
+        let identity = aws::identity(config, &http, env)?;
         let region = RwLock::new(region.unwrap_or_else(|| "us-east-1".into()));
         let (is_minio, ignores_crc) = (AtomicBool::new(false), AtomicBool::new(false));
         Ok(Self(Arc::new(Shared { http, link: Link::of(config), place, region, identity, is_minio, ignores_crc })))
@@ -130,14 +130,6 @@ impl Client {
     /// The server, for messages and comparisons.
     pub(super) fn server(&self) -> String {
         self.0.place.server(&self.region())
-    }
-
-    /// The identity that signs requests, for comparisons.
-    ///
-    /// # Errors
-    /// If a secret can't be read.
-    pub(super) fn identity(&self) -> Result<String, StoreError> {
-        self.0.identity.name()
     }
 
     /// The region for which requests are signed.

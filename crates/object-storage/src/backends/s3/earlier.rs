@@ -66,7 +66,7 @@ impl EarlierState {
     /// # Errors
     /// A description of the invalid setting or secret.
     pub(crate) fn new(config: &BucketConfig, bucket: &str, at: SystemTime) -> Result<Self, StoreError> {
-        let client = Client::new(config, bucket)?;
+        let client = Client::new(config, bucket, &crate::credentials::read_environment())?;
         let (known, lacks_versions) = Default::default();
         Ok(Self { client, bucket: bucket.to_owned(), at, attempts: Attempts::of(config), known, lacks_versions })
     }

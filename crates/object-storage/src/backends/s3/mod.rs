@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   store       calls of the ObjectStore trait       upload    multipart uploads
-//!     └ client  signs and sends one request          identity  credentials, refreshed when a store rejects them
+//!     └ client  signs and sends one request
 //!         └ place  addresses and regions             response  errors, listings and results
 //! ```
 //! Names are preserved byte for byte. Names with a component `.` or `..` are not supported, because URLs can't contain
@@ -11,9 +11,7 @@
 mod client;
 mod delete;
 mod earlier;
-mod identity;
 mod lock;
-mod other_clouds;
 mod place;
 mod response;
 #[cfg(test)]

@@ -54,6 +54,8 @@ pub(crate) struct Quirks {
     pub(crate) busy: u32,
     /// Rejects copies, although reads and writes are permitted.
     pub(crate) denies_copies: bool,
+    /// The status of each response to a copy.
+    pub(crate) fails_copies: Option<u16>,
     /// Number of copies and completed uploads that return status 200 with an error in the body.
     pub(crate) errors_in_success: u32,
     /// Number of uploads that are completed without a response.
@@ -199,6 +201,9 @@ impl Store {
     ) -> Response {
         let source = header("x-amz-copy-source");
         if let Some(source) = &source {
+            if let Some(status) = self.ways.fails_copies {
+                return error(status, "", "no copy");
+            }
             if self.ways.denies_copies {
                 return error(403, "AccessDenied", "no right to perform s3:GetObjectVersion");
             }

@@ -8,6 +8,7 @@ use eyrie_basics::UnixMillis;
 use futures::stream::{BoxStream, try_unfold};
 use futures::{StreamExt, TryStreamExt};
 use percent_encoding::utf8_percent_encode;
+use reqsign_core::StaticEnv;
 use reqwest::Method;
 
 use super::client::{Call, Client, Failure};
@@ -18,6 +19,7 @@ use crate::ErrorKind;
 use crate::backends::http::{PATH, broken};
 use crate::bucket::BucketConfig;
 use crate::bucket::retry::Attempts;
+use crate::credentials::{aws, read_environment};
 use crate::key::Key;
 use crate::limits::{SERVER_COPY_BYTES_MAX, SERVER_COPY_PART_BYTES};
 use crate::object_store::{
@@ -47,9 +49,20 @@ impl S3 {
     /// # Errors
     /// A description of the invalid setting or secret.
     pub(crate) fn new(config: &BucketConfig, bucket: &str) -> Result<Self, StoreError> {
-        let client = Client::new(config, bucket)?;
-        let store =
-            StoreId::S3 { endpoint: client.server(), bucket: bucket.to_owned(), access_key: client.identity()? };
+        Self::in_environment(config, bucket, &read_environment())
+    }
+
+    /// The same with other variables than those of this process.
+    ///
+    /// # Errors
+    /// As [`S3::new`].
+    pub(crate) fn in_environment(config: &BucketConfig, bucket: &str, env: &StaticEnv) -> Result<Self, StoreError> {
+        let client = Client::new(config, bucket, env)?;
+        let store = StoreId::S3 {
+            endpoint: client.server(),
+            bucket: bucket.to_owned(),
+            access_key: aws::name_identity(config)?,
+        };
         let attempts = Attempts::of(config);
         let (copy_whole_max, copy_part) = (SERVER_COPY_BYTES_MAX, SERVER_COPY_PART_BYTES);
         Ok(Self { client, store, config: config.clone(), attempts, copy_whole_max, copy_part, start_after: None })
@@ -263,12 +276,11 @@ impl ObjectStore for S3 {
         };
         match copied {
             Ok(()) => Ok(true),
-            // A copy may need more permissions than reading and writing: the caller streams it instead.
-            Err(StoreError { kind: ErrorKind::Denied, .. }) => Ok(false),
-            Err(StoreError { kind: ErrorKind::Conflict, .. }) => {
-                let cause = "the object was replaced while it was copied";
-                Err(StoreError::permanent(ErrorKind::Damaged, cause))
-            }
+            // SeaweedFS rejects the correct tag of an object that was uploaded in parts.
+            Err(StoreError { kind: ErrorKind::Conflict, .. }) => match from.body.stat(from.key).await? {
+                Some(now) if now.etag == from.stat.etag => Ok(false),
+                _ => Err(StoreError::permanent(ErrorKind::Damaged, "the object was replaced while it was copied")),
+            },
             Err(fault) => Err(fault),
         }
     }

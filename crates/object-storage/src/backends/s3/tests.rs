@@ -1,20 +1,13 @@
 //! Tests with stores that differ from AWS S3.
 
-use std::collections::HashMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-
 use base64::Engine;
 use bytes::Bytes;
 use eyrie_test_support::assert_says;
 use futures::TryStreamExt;
 use md5::{Digest, Md5};
-use reqsign_core::StaticEnv;
 
 use super::S3;
-use super::identity::Machine;
 use super::stand_in::{Conditions, Crc, Quirks, StandIn};
-use crate::backends::http::local_client;
 use crate::bucket::{
     Bucket, BucketConfig, BucketUrl, CopyCheck, Created, ListingBounds, RetryConfig, Secret, SecretSource,
 };
@@ -232,73 +225,12 @@ async fn the_store_names_the_region_where_the_settings_do_not() {
     assert_eq!(server.requests() - before, 1, "it is asked for once");
 }
 
-/// The credentials service of a container fails once.
 #[tokio::test]
-async fn a_credentials_service_that_fails_once_is_asked_again() {
-    let calls = Arc::<AtomicUsize>::default();
-    let counted = calls.clone();
-    let give = move || async move {
-        let body = "{\"AccessKeyId\": \"a\", \"SecretAccessKey\": \"s\", \"Token\": \"t\", \"Expiration\": \"2100-01-01T00:00:00Z\"}";
-        match counted.fetch_add(1, Ordering::Relaxed) {
-            0 => (axum::http::StatusCode::SERVICE_UNAVAILABLE, "busy"),
-            _ => (axum::http::StatusCode::OK, body),
-        }
-    };
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = format!("http://{}/credentials", listener.local_addr().unwrap());
-    tokio::spawn(async move { axum::serve(listener, axum::Router::new().fallback(give)).await });
-    let envs = HashMap::from([("AWS_CONTAINER_CREDENTIALS_FULL_URI".to_owned(), address)]);
-    let machine = Machine::new(&local_client().unwrap(), StaticEnv { home_dir: None, envs }).unwrap();
-    let fault = machine.credential().await.unwrap_err();
-    assert!(fault.passing, "{fault:?}");
-    assert_says!(fault.cause, "service_is_named");
-    assert_eq!(machine.credential().await.unwrap().session_token.as_deref(), Some("t"));
-}
-
-#[tokio::test]
-async fn a_profile_may_name_a_program_for_its_credentials() {
-    let dir = tempfile::tempdir().unwrap();
-    let (config, output) = (dir.path().join("config"), dir.path().join("two words"));
-    std::fs::write(&config, format!("[default]\ncredential_process = cat \"{}\"\n", output.display())).unwrap();
-    let machine = || {
-        let envs = HashMap::from([
-            ("AWS_CONFIG_FILE".to_owned(), config.display().to_string()),
-            ("AWS_EC2_METADATA_DISABLED".to_owned(), "true".to_owned()),
-        ]);
-        Machine::new(&local_client().unwrap(), StaticEnv { home_dir: None, envs }).unwrap()
-    };
-
-    let fault = machine().credential().await.unwrap_err();
-    assert!(fault.cause.contains("credential_process") && fault.cause.contains("two words"), "{fault:?}");
-    std::fs::write(&output, r#"{"Version": 1, "AccessKeyId": "a", "SecretAccessKey": "s"}"#).unwrap();
-    assert_eq!(machine().credential().await.unwrap().access_key_id, "a");
-}
-
-#[tokio::test]
-async fn a_role_is_assumed_at_the_configured_token_service() {
-    let response = "<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult><Credentials>\
-        <AccessKeyId>a</AccessKeyId><SecretAccessKey>s</SecretAccessKey><SessionToken>t</SessionToken>\
-        <Expiration>2100-01-01T00:00:00Z</Expiration></Credentials></AssumeRoleWithWebIdentityResult>\
-        </AssumeRoleWithWebIdentityResponse>";
-    let give = move |request: axum::extract::Request| async move {
-        let query = request.uri().query().unwrap_or_default().to_owned();
-        let body = axum::body::to_bytes(request.into_body(), 1 << 16).await.unwrap();
-        let has_token = format!("{query}{}", String::from_utf8_lossy(&body)).contains("WebIdentityToken=of-the-pod");
-        if has_token { response } else { "" }
-    };
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = format!("http://{}", listener.local_addr().unwrap());
-    tokio::spawn(async move { axum::serve(listener, axum::Router::new().fallback(give)).await });
-    let token = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&token, "of-the-pod").unwrap();
-
-    let envs = [
-        ("AWS_ENDPOINT_URL_STS", address),
-        ("AWS_ROLE_ARN", "arn:aws:iam::1:role/backup".to_owned()),
-        ("AWS_WEB_IDENTITY_TOKEN_FILE", token.path().display().to_string()),
-        ("AWS_EC2_METADATA_DISABLED", "true".to_owned()),
-    ];
-    let envs = envs.map(|(name, value)| (name.to_owned(), value)).into();
-    let machine = Machine::new(&local_client().unwrap(), StaticEnv { home_dir: None, envs }).unwrap();
-    assert_eq!(machine.credential().await.unwrap().session_token.as_deref(), Some("t"));
+async fn an_unchanged_object_that_the_store_does_not_copy_is_streamed() {
+    for status in [400, 404, 412, 500, 501] {
+        let (_server, bucket) = start(Quirks { fails_copies: Some(status), ..Quirks::default() }).await;
+        bucket.put("a", "content").await.unwrap();
+        let copied = bucket.copy_from(&bucket, "a", "b", CopyCheck::Length).await.unwrap();
+        assert!(!copied.server_side && bucket.read("b").await.unwrap() == "content", "{status}");
+    }
 }
