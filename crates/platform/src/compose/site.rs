@@ -170,8 +170,8 @@ impl ComposeSite {
     /// The services that Milvus depends on except the store, such as `MinIO`.
     fn list_dependencies(&self) -> Vec<&str> {
         let own = [Part::Milvus, Part::Agent, Part::Store].map(|part| self.names(part)).concat();
-        let all = self.project.milvus.iter().flat_map(|service| fields(&service.definition["depends_on"]));
-        all.map(|(name, _)| name.as_str()).filter(|name| !own.contains(name)).collect()
+        let all = self.project.milvus.iter().flat_map(|service| list_lasting_dependencies(&service.definition));
+        all.filter(|name| !own.contains(name)).collect()
     }
 
     fn run_container(&self, access: Access, order: &Order, progress: Progress<'_>) -> Result<Reply> {
@@ -454,4 +454,11 @@ fn write_json(folder: &Path, name: &str, content: &Value) -> Result<()> {
 
 fn local(doing: &str, path: &Path, cause: impl std::error::Error + Send + Sync + 'static) -> Error {
     Error::of_file(doing, path, cause).advise("check the permissions of that folder")
+}
+
+/// The services that must be running for a service. One that runs once is meant to be stopped.
+pub(super) fn list_lasting_dependencies(service: &Value) -> impl Iterator<Item = &str> {
+    let lasting =
+        fields(&service["depends_on"]).filter(|(_, one)| one["condition"] != "service_completed_successfully");
+    lasting.map(|(name, _)| name.as_str())
 }

@@ -46,6 +46,13 @@ fn a_bucket_needs_etcd_only_if_one_of_its_services_uses_that_etcd() {
 }
 
 #[test]
+fn a_service_that_runs_once_need_not_be_running() {
+    let service = json!({"depends_on": {
+        "minio": {"condition": "service_healthy"}, "volume-init": {"condition": "service_completed_successfully"}}});
+    assert_eq!(super::site::list_lasting_dependencies(&service).collect::<Vec<_>>(), ["minio"]);
+}
+
+#[test]
 fn name_and_files_come_from_the_labels_and_then_from_the_record() {
     let folder = tempfile::tempdir().unwrap();
     let [main, extra, automatic] =

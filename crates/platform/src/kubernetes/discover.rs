@@ -104,7 +104,8 @@ fn is_milvus(workload: &Workload, all: &[Workload]) -> bool {
         || workload.label("app.kubernetes.io/part-of") == "milvus" && bitnami::is_milvus(workload);
 
     // Attu, the chart's web interface, has the same labels, and so have the StatefulSets of a store or a queue.
-    let is_component = workload.kind == "Deployment"
+    // The operator can run nodes as StatefulSets, too.
+    let is_component = (workload.kind == "Deployment" || component(workload).ends_with("node"))
         && component(workload) != "attu"
         && (is_named || all.iter().any(|other| is_sibling(other) && runs_milvus(other)));
     is_component || runs_milvus(workload)

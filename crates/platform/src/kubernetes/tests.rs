@@ -137,6 +137,16 @@ fn a_stateful_set_is_milvus_only_if_it_runs_milvus() {
 }
 
 #[test]
+fn a_node_that_the_operator_runs_as_a_stateful_set_is_milvus() {
+    let mut node = deployment("querynode", &chart_container());
+    node["kind"] = "StatefulSet".into();
+
+    let release =
+        discover(&namespace("r-etcd:2379", vec![deployment("proxy", &chart_container()), node]), "r").unwrap();
+    assert!(release.milvus.iter().any(|workload| workload.key() == "statefulset/r-milvus-querynode"));
+}
+
+#[test]
 fn the_settings_of_bitnamis_chart_are_assembled() {
     let mut proxy = deployment("proxy", &json!({"args": ["run", "proxy"]}));
     let pod = &mut proxy["spec"]["template"]["spec"];
