@@ -16,7 +16,7 @@ use eyrie_repository::milvus_bucket::ROOT_DEFAULT;
 use eyrie_repository::progress::Reporter;
 use eyrie_repository::source::Source;
 use eyrie_restore::limits::MILVUS_PROBE_LIMIT;
-use eyrie_restore::live::RunningMilvus;
+use eyrie_restore::live::{RunningMilvus, SettingsReport};
 use serde::{Deserialize, Serialize};
 
 use crate::Status;
@@ -88,8 +88,20 @@ pub(crate) async fn watch(config: &Config, status: &Status, reporter: &Reporter)
     let mode = if is_standalone { Mode::Standalone } else { Mode::Cluster };
 
     let mut had_no_session = false;
+    let mut has_warned = false;
     loop {
-        let reported = milvus.read_running_settings().await.and_then(|running| running.resolve(mode));
+        let reported = match milvus.read_report().await {
+            SettingsReport::Shown(running) => running.resolve(mode),
+            SettingsReport::Absent => None,
+            SettingsReport::Hidden => {
+                // it is not stopped, so its file of settings counts from now on
+                followed.reported = None;
+                if !std::mem::replace(&mut has_warned, true) {
+                    reporter.warn(describe_hidden_settings(milvus.read_file().is_some()));
+                }
+                None
+            }
+        };
         let [reported, of_file] = [reported, milvus.read_file()].map(|settings| settings.as_ref().map(Locations::of));
         if reported.iter().chain(&of_file).any(|now| is_other_queue(now, &followed.agent)) {
             followed.follows_switches = has_queue_type(config, section).await.unwrap_or(followed.follows_switches);
@@ -115,6 +127,15 @@ pub(crate) async fn watch(config: &Config, status: &Status, reporter: &Reporter)
         }
         tokio::time::sleep(MILVUS_WATCH_PAUSE).await;
     }
+}
+
+fn describe_hidden_settings(has_file: bool) -> String {
+    let consequence = if has_file {
+        "notices a move to another bucket or queue only in the file of `milvus.settings`"
+    } else {
+        "cannot notice a move to another bucket or queue. Set `milvus.settings` to Milvus's file of settings"
+    };
+    format!("Milvus hides its addresses in the report of its settings, so the agent {consequence}")
 }
 
 fn is_other_queue(milvus: &Locations, agent: &Locations) -> bool {

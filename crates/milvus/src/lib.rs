@@ -28,7 +28,9 @@ pub mod restore_names;
 
 pub use data::documents::SnapshotPart;
 pub use data::object::{ObjectClass, ObjectName, ObjectRoot};
-pub use data::{binlog, comparison, file_ends, local_storage, logical, long_texts, object, salvage, undo, wal};
+pub use data::{
+    binlog, comparison, file_ends, local_storage, logical, long_texts, object, row_bounds, salvage, undo, wal,
+};
 pub use error::{Error, ErrorKind};
 pub use metadata::catalog::Catalog;
 pub use metadata::description::Description;
@@ -44,7 +46,7 @@ pub use metadata::{
     layout, queue, readable, rebuild, references, remedy, rollback, roots, segment, snapshot_jobs, transform, usage,
     value,
 };
-pub use release::{Release, ReleaseFault};
+pub use release::{NamedRelease, Release, ReleaseFault};
 
 /// Protobuf messages of metadata values, limited to the fields that a backup reads.
 #[allow(missing_docs, reason = "generated; proto/meta.proto says what they are")]

@@ -13,6 +13,14 @@ pub struct Release {
     minor: u32,
 }
 
+/// The release that a user names, with its patch version if that is given.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NamedRelease {
+    /// Major and minor version.
+    pub line: Release,
+    patch: Option<u32>,
+}
+
 /// A fault of Milvus that a restore must allow for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReleaseFault {
@@ -28,6 +36,8 @@ pub enum ReleaseFault {
     NestsLocalFiles,
     /// With local storage, it looks for text indexes and JSON statistics below `minio.rootPath`, and fails the load.
     MissesLocalStatistics,
+    /// Its Woodpecker reads only files of version 5, and only keys at the top level.
+    HasEarlyWoodpecker,
 }
 
 /// Major, minor and patch version.
@@ -71,6 +81,34 @@ impl fmt::Display for Release {
     }
 }
 
+impl NamedRelease {
+    /// Whether it may be older than the release that has last used these keys.
+    pub fn may_precede(self, layout: &Layout) -> bool {
+        let patches = self.patch.zip(layout.last_started.as_deref().and_then(patch_of));
+        self.line < layout.release() || self.line == layout.release() && patches.is_none_or(|(own, other)| own < other)
+    }
+
+    /// Whether it is known to be older, if only by its patch version.
+    pub fn precedes(self, layout: &Layout) -> bool {
+        self.may_precede(layout) && (self.patch.is_some() || self.line < layout.release())
+    }
+}
+
+impl FromStr for NamedRelease {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self, Error> {
+        Ok(Self { line: text.parse()?, patch: patch_of(text) })
+    }
+}
+
+impl fmt::Display for NamedRelease {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.line.fmt(f)?;
+        self.patch.map_or(Ok(()), |patch| write!(f, ".{patch}"))
+    }
+}
+
 impl ReleaseFault {
     /// Whether a release that these keys name has it. Without a patch version, any release of the line counts.
     pub fn may_affect(self, layout: &Layout) -> bool {
@@ -81,20 +119,37 @@ impl ReleaseFault {
     }
 
     /// Whether any release of a line has it.
-    pub fn may_affect_line(self, Release { major, minor }: Release) -> bool {
-        self.versions().iter().any(|range| range.start <= (major, minor, u32::MAX) && (major, minor, 0) < range.end)
+    fn may_affect_line(self, Release { major, minor }: Release) -> bool {
+        let is_known = self
+            .versions()
+            .iter()
+            .any(|range| range.start <= (major, minor, u32::MAX) && (major, minor, 0) < range.end);
+        is_known || self.is_unexamined((major, minor, u32::MAX))
     }
 
     /// Whether the release with this version has it. An unknown one counts.
     pub fn may_affect_version(self, version: &str) -> bool {
         let Ok(line) = version.parse::<Release>() else { return true };
-        if patch_of(version).is_some() { self.affects_version(version) } else { self.may_affect_line(line) }
+        match patch_of(version) {
+            Some(patch) => self.affects_version(version) || self.is_unexamined((line.major, line.minor, patch)),
+            None => self.may_affect_line(line),
+        }
     }
 
     /// Whether the release with this version is known to have it.
     pub fn affects_version(self, version: &str) -> bool {
         let (Ok(line), Some(patch)) = (version.parse::<Release>(), patch_of(version)) else { return false };
         self.versions().iter().any(|range| range.contains(&(line.major, line.minor, patch)))
+    }
+
+    /// Whether a release is later than the last one that was examined, which has the fault.
+    fn is_unexamined(self, version: Version) -> bool {
+        match self {
+            Self::MissesLocalStatistics => version >= (3, 0, 1),
+            // Pull request 50201 follows 2.6.23, but no release with it was seen.
+            Self::HasEarlyWoodpecker => ((2, 6, 24)..(2, 7, 0)).contains(&version),
+            _ => false,
+        }
     }
 
     /// By Milvus's source. The comments name the commits with the fixes.
@@ -110,8 +165,8 @@ impl ReleaseFault {
             Self::MergesNewReaders => &[(2, 3, 0)..(2, 4, 6)],
             // Pull request 53530
             Self::NestsLocalFiles => &[(3, 0, 0)..(3, 0, 2)],
-            // Later releases were not examined.
             Self::MissesLocalStatistics => &[(3, 0, 0)..(3, 0, 1)],
+            Self::HasEarlyWoodpecker => &[(2, 6, 0)..(2, 6, 24)],
         }
     }
 }
@@ -153,6 +208,30 @@ mod tests {
     fn a_fault_is_assumed_unless_every_process_is_known_to_have_the_fix() {
         for versions in [&[][..], &["2.6"], &["2.6.14-dev"], &["nightly"], &["2.6.20", "2.6.9"]] {
             assert!(ReleaseFault::SkipsFirstFlush.may_affect(&detect_layout(versions)), "{versions:?}");
+        }
+    }
+
+    #[test]
+    fn a_later_release_is_unknown_unless_a_fix_was_seen() {
+        for version in ["3.0.5", "3.1.0", "3.0.0-beta", "master-20260807-954c4e7"] {
+            let fault = ReleaseFault::MissesLocalStatistics;
+            assert!(fault.may_affect_version(version) && !fault.affects_version(version), "{version}");
+        }
+        assert_eq!(detect_layout(&["3.1.0"]).generation, crate::Generation::V3_0);
+    }
+
+    #[test]
+    fn a_named_release_is_compared_with_its_patch_version() {
+        let layout = Layout { last_started: Some("2.6.26".into()), ..detect_layout(&[]) };
+        for (named, may_precede, precedes) in [
+            ("2.6.15", true, true),
+            ("2.5", true, true),
+            ("2.6", true, false),
+            ("2.6.26", false, false),
+            ("3.0", false, false),
+        ] {
+            let named: NamedRelease = named.parse().unwrap();
+            assert_eq!((named.may_precede(&layout), named.precedes(&layout)), (may_precede, precedes), "{named}");
         }
     }
 

@@ -6,6 +6,7 @@
 
 mod agent_page;
 mod examination;
+mod obstacles;
 mod place;
 mod replicas;
 mod store;
@@ -17,6 +18,7 @@ use eyrie_archive::assessment::{Assessment, Evidence, Limits, assess};
 use eyrie_repository::config::Config;
 
 pub use self::examination::Examination;
+pub use self::obstacles::warn_of_obstacles;
 pub use self::place::{SharedPlace, is_same_server};
 pub use self::store::find_silent_milvus;
 pub(crate) use self::store::find_store_fault;

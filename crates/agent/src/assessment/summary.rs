@@ -48,6 +48,8 @@ pub struct Situation<'a> {
     pub agent: AgentState,
     /// The agent's alarms that answer none of the questions.
     pub agent_warnings: Vec<String>,
+    /// What the schemas of the collections show about a later restore.
+    pub obstacles: Vec<ShownWarning>,
     /// What all copies share with Milvus.
     pub shared_place: Option<SharedPlace>,
     /// Chooses the next steps.
@@ -275,7 +277,7 @@ impl Situation<'_> {
         let place = self.catalog.and_then(|catalog| ShownWarning::of_shared_place(self.shared_place, catalog));
         let of_agent =
             |sentence: &String| ShownWarning { sentence: sentence.clone(), next: "read the agent's log".into() };
-        self.agent_warnings.iter().map(of_agent).chain(place).collect()
+        self.agent_warnings.iter().map(of_agent).chain(self.obstacles.clone()).chain(place).collect()
     }
 
     fn describe_loss(&self, summary: &Summary) -> String {

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use eyrie_api::listener::Listener;
@@ -11,6 +10,7 @@ use eyrie_milvus::catalog::CollectionState;
 use eyrie_milvus::description::CollectionDescription;
 use eyrie_milvus::ids::CollectionId;
 use eyrie_milvus::logical::CollectionName;
+use eyrie_milvus::row_bounds::GivenRows;
 use eyrie_milvus::wal::Replayed;
 use eyrie_milvus_backup::Milvus;
 use eyrie_milvus_backup::client::search::{self, Searched};
@@ -100,7 +100,9 @@ impl Drill<'_> {
                 let live = counts.get(&collection.id).copied();
                 let searched =
                     running.retry(limit, async || check(&milvus, &name, collection, &rows, live).await).await;
-                report.collections.push(searched.map_err(|why| why.context(format!("collection {name}")))?);
+                let searched = searched.map_err(|why| why.context(format!("collection {name}")))?;
+                searched.not_done.iter().for_each(|check| self.reporter.warn(format!("{name}: {check}")));
+                report.collections.push(searched);
                 if !collection.loaded {
                     // only to free memory for the next one
                     let _ = search::release(&milvus, &name).await;
@@ -151,81 +153,62 @@ async fn check(
     replayed: &Replayed,
     live: Option<u64>,
 ) -> Result<Searched, AgentError> {
-    let searched = search::load_and_search(milvus, name).await?;
+    let mut searched = search::load_and_search(milvus, name).await?;
     let rows = searched.rows;
-    let possible =
-        possible_rows((expected.rows.unsigned_abs(), expected.deletes.unsigned_abs()), replayed, live, &searched);
+    let possible = GivenRows { live, ..count_given_rows(expected, replayed) }.bound(searched.counting());
     if !possible.contains(&rows) {
         let source = if replayed.inserts > 0 { "metadata and the row log have" } else { "metadata has" };
         let (least, most) = possible.into_inner();
         let has = if least == most { most.to_string() } else { format!("{least} to {most}") };
         return Err(AgentError::Mismatch(format!("Milvus counts {}, but the {source} {has}", plural(rows, "row"))));
     }
-    if rows > 0 && searched.results == Some(0) {
-        return Err(AgentError::Mismatch(format!("a search in {} returned no result", plural(rows, "row"))));
-    }
-    if searched.loaded {
-        compare_keys(milvus, name, replayed, searched.rows_expire).await?;
-    }
+    check_answers(milvus, name, replayed, &mut searched).await?;
     Ok(searched)
 }
 
-/// The counts that a sound collection can have, given the rows and deletes in its binlogs.
-fn possible_rows(
-    (stored, stored_deletes): (u64, u64),
-    replayed: &Replayed,
-    live: Option<u64>,
-    searched: &Searched,
-) -> RangeInclusive<u64> {
-    let inserted = stored.saturating_add(replayed.inserts);
-    let deletes = stored_deletes.saturating_add(replayed.deletes);
-    let (least, most) = match live {
-        Some(live) if searched.loaded => (live, live),
-        // without queries, only binlogs are counted, and deletes only after a compaction
-        _ if !searched.loaded => (stored.saturating_sub(deletes), inserted),
-        _ => (inserted.saturating_sub(deletes), inserted),
-    };
-    if searched.rows_expire { 0..=most } else { least..=most }
+/// The rows in a collection's metadata, and in the messages that Milvus replays.
+pub(crate) fn count_given_rows(collection: &CollectionDescription, replayed: &Replayed) -> GivenRows {
+    GivenRows {
+        stored: collection.rows.unsigned_abs(),
+        replayed: replayed.inserts,
+        deletes: collection.deletes.unsigned_abs().saturating_add(replayed.deletes),
+        live: None,
+    }
 }
 
-/// Checks a sample of the primary keys whose last message is an insert, and of those whose last one is a delete.
-pub(crate) async fn compare_keys(
+/// Checks the result of the search, and looks up a sample of the keys in the replayed messages.
+pub(crate) async fn check_answers(
     milvus: &Milvus,
     name: &CollectionName,
     replayed: &Replayed,
-    rows_expire: bool,
+    searched: &mut Searched,
 ) -> Result<(), AgentError> {
-    let count = async |expression| search::count_matching(milvus, name, expression).await;
-    if let Some((expression, keys)) = replayed.sample.present().filter(|_| !rows_expire) {
-        let found = count(expression).await?;
-        if found < keys {
-            return Err(AgentError::Mismatch(format!(
-                "Milvus has only {found} of {keys} sampled rows that were inserted according to the row log"
-            )));
-        }
+    // the statistics also count deleted rows, which no search finds
+    if searched.loaded && searched.rows > 0 && searched.results == Some(0) {
+        return Err(AgentError::Mismatch(format!("a search in {} returned no result", plural(searched.rows, "row"))));
     }
-    if let Some((expression, keys)) = replayed.sample.absent() {
-        let found = count(expression).await?;
-        if found > 0 {
-            return Err(AgentError::Mismatch(format!(
-                "Milvus still has {found} of {keys} sampled rows that were deleted according to the row log"
-            )));
-        }
+    if !searched.loaded {
+        return Ok(());
+    }
+
+    let present = replayed.sample.present().filter(|_| !searched.rows_expire);
+    let mut count = async |expression| {
+        let counted = search::count_matching(milvus, name, expression).await;
+        search::unless_invalid("the lookup of replayed keys", counted, &mut searched.not_done)
+    };
+    if let Some((expression, keys)) = present
+        && let Some(found) = count(expression).await?.filter(|found| *found < keys)
+    {
+        return Err(AgentError::Mismatch(format!(
+            "Milvus has only {found} of {keys} sampled rows that were inserted according to the row log"
+        )));
+    }
+    if let Some((expression, keys)) = replayed.sample.absent()
+        && let Some(found @ 1..) = count(expression).await?
+    {
+        return Err(AgentError::Mismatch(format!(
+            "Milvus still has {found} of {keys} sampled rows that were deleted according to the row log"
+        )));
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_loaded_collection_may_neither_lack_a_row_nor_ignore_a_delete() {
-        let searched =
-            Searched { collection: "birds".into(), rows: 0, loaded: true, results: None, rows_expire: false };
-        let replayed = Replayed { inserts: 100, deletes: 1, ..Replayed::default() };
-
-        assert_eq!(possible_rows((1000, 9), &replayed, Some(1092), &searched), 1092..=1092);
-        assert_eq!(possible_rows((1000, 9), &replayed, None, &searched), 1090..=1100);
-    }
 }

@@ -45,8 +45,8 @@ use eyrie_restore::whole::{
     PreparedRestore, QueueTarget, Request, RestoreReport, Rpo,
 };
 
-pub(crate) use self::milvus::compare_keys;
 pub use self::milvus::{MilvusCommand, MilvusReport};
+pub(crate) use self::milvus::{check_answers, count_given_rows};
 use self::objects::NeededObjects;
 pub use self::report::{CommandReport, DrillReport};
 use self::store::{Group, Store};

@@ -358,8 +358,8 @@ fn collection(expected: &Expected) -> Collection {
     Collection {
         id: expected.id,
         name: expected.name.to_string(),
-        rows: expected.rows,
-        deletes: expected.deletes,
+        rows: expected.given.stored.saturating_add(expected.given.replayed),
+        deletes: expected.given.deletes,
         counted: None,
     }
 }

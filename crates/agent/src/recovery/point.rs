@@ -1,5 +1,6 @@
 //! Restores one point in time in parts: objects and queue once, and each member by itself.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -7,6 +8,7 @@ use async_recursion::async_recursion as boxed;
 use eyrie_archive::{PointInTime, TimelineId};
 use eyrie_message_queue::{Queue, QueueConfig};
 use eyrie_milvus::QueueKind;
+use eyrie_milvus::ids::CollectionId;
 use eyrie_object_storage::ErrorKind::{Denied, Expired, Unavailable};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_platform::recover::task::{Restored, Snapshot, StoredPointChoice, Written};
@@ -99,6 +101,14 @@ impl RecoveredPoint<'_> {
     pub(super) async fn plan_afterwards(&self) -> Result<RestorePlan> {
         let bucket_use = if self.choice.is_in_bucket { BucketUse::Skip } else { BucketUse::Ignore };
         Ok(self.prepare_privately(bucket_use).await?.0.plan().clone())
+    }
+
+    /// The exact number of rows in each collection of its plan, except those whose logs cannot be read.
+    ///
+    /// # Errors
+    /// The archive cannot be read.
+    pub(super) async fn count_live_rows(&self, plan: &RestorePlan) -> Result<BTreeMap<CollectionId, u64>> {
+        eyrie_restore::collection::count_restored_rows(&self.open_archive()?, plan).await
     }
 
     /// Replaces `latest` in an archive that still grows by the time at the end of its plan, so that all parts get the same

@@ -10,6 +10,7 @@ use eyrie_capture::flush::FlushClient;
 use eyrie_milvus::Description;
 use eyrie_milvus::catalog::CollectionState;
 use eyrie_milvus::logical::CollectionName;
+use eyrie_milvus::row_bounds::{Counting, GivenRows};
 use eyrie_milvus::wal::Replayed;
 use eyrie_milvus_backup::Milvus;
 use eyrie_milvus_backup::client::search::{self, Searched};
@@ -23,6 +24,7 @@ use super::live::list_findings;
 use super::live::{LiveStore, connect, read_catalog};
 use super::worker::invalid;
 use crate::assessment::describe;
+use crate::drill::{check_answers, count_given_rows};
 use crate::error::AgentError;
 use crate::limits::{RECOVERY_CALL_LIMIT, RECOVERY_CHECKS_AT_ONCE, RECOVERY_FLUSH_LIMIT, RECOVERY_POLL};
 use eyrie_archive::assessment::Finding;
@@ -34,10 +36,8 @@ pub(super) struct Expected {
     pub id: i64,
     /// Its name.
     pub name: CollectionName,
-    /// Its rows, before `deletes`.
-    pub rows: u64,
-    /// The deletes. Each removes one row or none.
-    pub deletes: u64,
+    /// What Milvus was given.
+    pub given: GivenRows,
     /// Whether Milvus may have further deletes in its queue.
     pub(super) lacks_deletes: bool,
     is_loaded: bool,
@@ -63,10 +63,9 @@ impl Expected {
                 all.push(Self {
                     id: collection.id.0,
                     name: CollectionName { database: database.name.clone(), name: collection.name.clone() },
-                    rows: collection.rows.unsigned_abs().saturating_add(replayed.inserts),
-                    deletes: collection.deletes.unsigned_abs().saturating_add(replayed.deletes),
+                    given: count_given_rows(collection, &replayed),
                     lacks_deletes: false,
-                    is_loaded: collection.loaded,
+                    is_loaded: collection.loaded && !collection.is_partly_loaded,
                     replayed,
                 });
             }
@@ -76,23 +75,31 @@ impl Expected {
 
     /// More rows are no fault: clients write as soon as Milvus runs.
     async fn check(&self, milvus: &Milvus) -> Result<Searched, AgentError> {
-        let searched = search::count_and_search(milvus, &self.name, self.is_loaded).await?;
-        // without queries, only flushed rows are counted
-        let inserted = if searched.loaded { self.rows } else { self.rows - self.replayed.inserts };
-        let least = inserted.saturating_sub(self.deletes);
-        let may_have_fewer = searched.rows_expire || (self.lacks_deletes && searched.loaded);
-        if searched.rows < least && !may_have_fewer {
-            let why = format!("Milvus counts {} rows, but it must have at least {least}", searched.rows);
-            return Err(AgentError::Mismatch(why));
+        let mut searched = search::count_and_search(milvus, &self.name, self.is_loaded).await?;
+        let least = *self.given.bound(self.counting(&searched)).start();
+        if searched.rows < least {
+            return Err(describe_shortfall(searched.rows, least));
         }
-        if searched.rows > 0 && searched.results == Some(0) {
-            return Err(AgentError::Mismatch(format!("a search in its {} rows returns no result", searched.rows)));
-        }
-        if searched.loaded {
-            crate::drill::compare_keys(milvus, &self.name, &self.replayed, searched.rows_expire).await?;
-        }
+        check_answers(milvus, &self.name, &self.replayed, &mut searched).await?;
         Ok(searched)
     }
+
+    /// The fault of a count that is right only if rows had the same key. Only the live rows in the archive can tell.
+    pub(super) fn find_doubt(&self, searched: &Searched) -> Option<AgentError> {
+        let least = *self.given.estimate(self.counting(searched)).start();
+        (searched.rows < least).then(|| describe_shortfall(searched.rows, least))
+    }
+
+    fn counting(&self, searched: &Searched) -> Counting {
+        let counting = searched.counting();
+        Counting { may_lose_rows: counting.may_lose_rows || self.lacks_deletes && counting.is_query, ..counting }
+    }
+}
+
+fn describe_shortfall(rows: u64, least: u64) -> AgentError {
+    AgentError::Mismatch(format!(
+        "Milvus counts {rows} rows, but it must have at least {least}, unless clients have deleted rows since its start"
+    ))
 }
 
 /// Counts and searches each collection, until it passes, or none has passed for `limit`: Milvus may need hours to load

@@ -27,6 +27,11 @@ use super::secrets::check_secrets;
 use super::stopped::prove_stopped;
 use super::topics::{Topics, find_archived_end};
 use super::verify::{Expected, archive_rows, await_backup, await_store, check_collections, compare_store};
+use crate::error::AgentError;
+use eyrie_milvus::ids::CollectionId;
+use eyrie_milvus::row_bounds::Counting;
+use eyrie_milvus_backup::client::search::Searched;
+use eyrie_restore::whole::RestorePlan;
 
 /// What all tasks need.
 pub struct Worker {
@@ -167,10 +172,13 @@ impl Worker {
         let _ = await_store(&self.config, Revision(0), self.timeout()).await;
 
         let mut verified = Verified::default();
-        let mut collections = match point {
-            Some(point) => {
-                let plan = self.point(point)?.plan_afterwards().await?;
-                let mut collections = Expected::of_plan(&plan);
+        let plan = match point {
+            Some(point) => Some(self.point(point)?.plan_afterwards().await?),
+            None => None,
+        };
+        let mut collections = match point.zip(plan.as_ref()) {
+            Some((point, plan)) => {
+                let mut collections = Expected::of_plan(plan);
                 for loss in plan.not_restored.iter().filter(|_| point.is_partial) {
                     let Loss::Objects(incomplete) = loss else { continue };
                     collections.retain(|collection| collection.name.to_string() != incomplete.name);
@@ -182,12 +190,15 @@ impl Worker {
         };
         verified.failed.extend(self.find_damage(&mut collections).await);
 
-        match check_collections(&self.config, &collections, self.timeout(), &self.reporter).await {
+        match self.check_rows(&mut collections, point.zip(plan.as_ref())).await {
             Ok(results) => {
                 for (collection, result) in collections.iter().zip(results) {
                     let name = printable(collection.name.to_string());
                     match result {
-                        Ok(searched) => verified.passed.push(format!("{name}: {}", describe(collection, &searched))),
+                        Ok(searched) => {
+                            verified.passed.push(format!("{name}: {}", describe(collection, &searched)));
+                            verified.not_done.extend(searched.not_done.iter().map(|check| format!("{name}: {check}")));
+                        }
                         Err(why) => verified.failed.push(format!("{name}: {why}")),
                     }
                 }
@@ -209,6 +220,35 @@ impl Worker {
         let wrong = find_wrong_rows(&self.config, &read_catalog(&self.config).await?);
         verified.failed.extend(wrong.map(|wrong| format!("{}. {}", wrong.what, wrong.next)));
         Ok(verified)
+    }
+
+    /// Checks each collection. One whose count is in doubt is checked again, with the number of its live rows in the archive.
+    async fn check_rows(
+        &self,
+        collections: &mut [Expected],
+        restored: Option<(&StoredPointChoice, &RestorePlan)>,
+    ) -> Result<Vec<Result<Searched, AgentError>>, AgentError> {
+        let mut results = check_collections(&self.config, collections, self.timeout(), &self.reporter).await?;
+        let Some((point, plan)) = restored else { return Ok(results) };
+        let mut live_rows = None;
+        for (collection, result) in collections.iter_mut().zip(&mut results) {
+            let Some(doubt) = result.as_ref().ok().and_then(|searched| collection.find_doubt(searched)) else {
+                continue;
+            };
+            if live_rows.is_none() {
+                self.reporter.step("counting the rows in the archive");
+                live_rows = Some(self.point(point)?.count_live_rows(plan).await?);
+            }
+            collection.given.live = live_rows.as_ref().and_then(|rows| rows.get(&CollectionId(collection.id)).copied());
+            *result = match collection.given.live {
+                Some(_) => {
+                    let one = std::slice::from_ref(collection);
+                    check_collections(&self.config, one, self.timeout(), &self.reporter).await?.remove(0)
+                }
+                None => Err(doubt),
+            };
+        }
+        Ok(results)
     }
 
     /// Milvus counts the rows of a collection that is not loaded without looking at its files. Those that cannot load are
@@ -248,17 +288,22 @@ fn parse_shard(number: u32, count: u32) -> Result<Shard> {
     format!("{number}/{count}").parse().map_err(|cause: String| invalid(cause))
 }
 
-fn describe(expected: &Expected, searched: &eyrie_milvus_backup::client::search::Searched) -> String {
-    let known = match expected.deletes {
-        0 => expected.rows.to_string(),
-        deletes => format!("{} to {}", expected.rows.saturating_sub(deletes), expected.rows),
+fn describe(expected: &Expected, searched: &Searched) -> String {
+    let estimate = expected.given.estimate(Counting { is_query: true, may_lose_rows: false });
+    let known = match estimate.clone().into_inner() {
+        (least, most) if least == most => most.to_string(),
+        (least, most) => format!("{least} to {most}"),
     };
-    let is_known = (expected.rows.saturating_sub(expected.deletes)..=expected.rows).contains(&searched.rows);
-    let newer = if is_known { "" } else { ", plus unflushed or later writes" };
+    let newer = match searched.rows {
+        rows if rows < *estimate.start() && searched.rows_expire => ", less the expired rows",
+        rows if estimate.contains(&rows) => "",
+        _ => ", plus unflushed or later writes",
+    };
     let search = match searched.results {
         Some(count) => format!("a search returns {}", plural(count as u64, "result")),
+        None if !searched.not_done.is_empty() => "it was not searched".to_owned(),
         None if searched.loaded => "it has no dense vectors to search".to_owned(),
-        None => "it is not loaded, so only flushed rows were counted".to_owned(),
+        None => "it is not completely loaded, so only flushed rows were counted".to_owned(),
     };
     format!("{} (expected: {known}{newer}); {search}", plural(searched.rows, "row"))
 }

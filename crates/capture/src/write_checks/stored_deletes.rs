@@ -16,8 +16,8 @@ type TimeRange = (u64, u64);
 #[derive(Debug, Default)]
 pub(super) struct StoredDeletes {
     deltalogs: BTreeMap<SegmentPath, Vec<TimeRange>>,
-    /// The positions of the L0 segments. They count only where no key lists the deltalogs, which are more exact.
-    level_zero: BTreeMap<SegmentPath, TimeRange>,
+    /// The periods in the keys of segments, or the positions of L0 segments. They count only where no key lists the deltalogs, which are more exact.
+    unlisted: BTreeMap<SegmentPath, TimeRange>,
     has_unreadable: bool,
 }
 
@@ -38,10 +38,12 @@ impl StoredDeletes {
                 }
             }
             Ok((Ok(Value::Segment(info)), Key::Segment(path))) => {
-                if SegmentLevel::from_number(info.level) == SegmentLevel::L0 {
+                if let Some(totals) = info.stats.filter(|totals| totals.delete_num_rows > 0) {
+                    self.unlisted.insert(path, (totals.delta_timestamp_from, totals.delta_timestamp_to));
+                } else if SegmentLevel::from_number(info.level) == SegmentLevel::L0 {
                     let from = info.start_position.as_ref().map_or(0, |position| position.timestamp);
                     let to = info.dml_position.as_ref().map_or(0, |position| position.timestamp);
-                    self.level_zero.insert(path, (from, to));
+                    self.unlisted.insert(path, (from, to));
                 }
             }
             _ => self.has_unreadable = true,
@@ -50,7 +52,7 @@ impl StoredDeletes {
 
     /// Whether Milvus may have stored deletes that were written from `from` to `to`.
     pub(super) fn may_have(&self, from: HybridTs, to: HybridTs) -> bool {
-        let unlisted = self.level_zero.iter().filter(|(path, _)| !self.deltalogs.contains_key(*path));
+        let unlisted = self.unlisted.iter().filter(|(path, _)| !self.deltalogs.contains_key(*path));
         let mut ranges = self.deltalogs.values().flatten().chain(unlisted.map(|(_, range)| range));
         self.has_unreadable || ranges.any(|&(first, last)| last == 0 || first <= to.0 && from.0 <= last)
     }

@@ -13,8 +13,8 @@ use eyrie_restore::collection::{CollectionRequest, RestorePoint, Selection};
 use eyrie_restore::limits::BUMP_REVISION;
 use eyrie_restore::render::Operation;
 use eyrie_restore::whole::{
-    Changes, ClusterTarget, InstanceSelection, Invocation, MemberTarget, MetadataTarget, ObjectMode, ObjectRoot,
-    ObjectsTarget, OldQueue, OldQueueUse, QueueTarget, Release, Request, Shard,
+    Changes, ClusterTarget, InstanceSelection, Invocation, MemberTarget, MetadataTarget, NamedRelease, ObjectMode,
+    ObjectRoot, ObjectsTarget, OldQueue, OldQueueUse, QueueTarget, Request, Shard,
 };
 use eyrie_text::command_name;
 
@@ -114,10 +114,10 @@ struct MetadataFlags {
     /// Write a snapshot file for etcd's tools instead of data directories: `--to etcd-snapshot FILE`
     #[arg(long, hide_short_help = true, num_args = 2, value_names = ["FORM", "FILE"], conflicts_with = "data_dir")]
     to: Vec<String>,
-    /// Adapt Milvus's keys so that Milvus starts (default for data directories). With the version of an older Milvus, such as 2.6:
+    /// Adapt Milvus's keys so that Milvus starts (default for data directories). With the version of an older Milvus, such as 2.6.15:
     /// restore only if that version can read the keys
     #[arg(long, hide_short_help = true, value_name = "VERSION")]
-    for_milvus: Option<Option<Release>>,
+    for_milvus: Option<Option<NamedRelease>>,
     /// Restore keys unmodified, including stale sessions and queue positions
     #[arg(long, hide_short_help = true, conflicts_with_all = ["for_milvus", "to_root_path", "keep_queue", "QueueFlags"])]
     verbatim: bool,

@@ -1,8 +1,9 @@
 //! `status`: are we safe?
 
-use eyrie_agent::assessment::{Examination, SharedPlace, Situation, Summary, find_silent_milvus};
+use eyrie_agent::assessment::{Examination, SharedPlace, Situation, Summary, find_silent_milvus, warn_of_obstacles};
 use eyrie_archive::UnixMillis;
 use eyrie_archive::assessment::{Finding, Judge, StoreFault, assess};
+use eyrie_milvus::Roots;
 use serde_json::json;
 
 use super::check::AgeFlags;
@@ -42,6 +43,13 @@ impl Status {
             Some(catalog) => Some(protection::read(&archive, catalog).await),
             None => None,
         };
+        let is_store_read = !assessment.findings.iter().any(|finding| matches!(finding, Finding::Store(_)));
+        let roots = catalog
+            .filter(|_| is_store_read)
+            .iter()
+            .flat_map(|catalog| &catalog.current().source.milvus_roots)
+            .map(Roots::new)
+            .collect::<Vec<_>>();
         let summary = Summary::of(&Situation {
             now,
             config: &config,
@@ -51,6 +59,7 @@ impl Status {
             replicas: examination.replicas.clone(),
             agent: examination.agent_state(),
             agent_warnings: examination.agent_warnings.clone(),
+            obstacles: warn_of_obstacles(&config, &roots).await,
             shared_place: SharedPlace::of_all_copies(&config),
             advisor: self.settings.advisor(catalog),
         });

@@ -159,6 +159,7 @@ fn summarize(shared: &Shared, catalog: Option<&Catalog>, health: &Health, silenc
         agent,
         // the banner shows them
         agent_warnings: Vec::new(),
+        obstacles: Vec::new(),
         shared_place: shared.shared_place,
         advisor: Advisor { has_source: true, is_backup_running: is_running, is_replica },
     })

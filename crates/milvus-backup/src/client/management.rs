@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_object_storage::bucket::cause;
+use eyrie_object_storage::bucket::{Secret, cause};
 use serde_json::Value;
 
 use super::http::{self, unavailable};
@@ -33,10 +33,8 @@ pub(super) async fn get(milvus: &MilvusSettings, path: &str) -> Result<Value> {
     }
     let url = format!("{}/api/v1/{path}", milvus.management);
     let mut request = http::client(milvus.ca.as_ref(), MILVUS_CALL_LIMIT)?.get(url);
-    if let (Some(user), Some(password)) = (&milvus.user, &milvus.password)
-        && may_get_password(milvus)
-    {
-        request = request.bearer_auth(format!("{user}:{}", password.reveal()));
+    if let Some((user, password)) = find_login(milvus) {
+        request = request.basic_auth(user, Some(password.reveal()));
     }
 
     let response = request.send().await.map_err(cause).map_err(unavailable)?;
@@ -46,6 +44,11 @@ pub(super) async fn get(milvus: &MilvusSettings, path: &str) -> Result<Value> {
     }
     let text = response.text().await.map_err(cause).map_err(unavailable)?;
     serde_json::from_str(&text).map_err(|error| unavailable("the response is not JSON").caused_by(error))
+}
+
+/// The user and the password, if the management API may get them.
+pub(super) fn find_login(milvus: &MilvusSettings) -> Option<(String, Secret)> {
+    milvus.user.clone().zip(milvus.password.clone()).filter(|_| may_get_password(milvus))
 }
 
 /// The password goes only to the host that gets it anyway, and with no less encryption.

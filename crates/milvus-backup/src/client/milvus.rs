@@ -253,7 +253,10 @@ impl Milvus {
         error.reason = match (status.error_code, status.code) {
             NO_INDEX if call == "describe_index" => Some(Reason::NoIndex),
             (48, _) | (_, 9) => Some(Reason::WritesDenied),
-            _ => Reason::parse(call, &status.reason),
+            codes => {
+                let is_invalid = matches!(codes, (5, _) | (_, 1100..=1102));
+                Reason::parse(call, &status.reason).or(is_invalid.then_some(Reason::InvalidRequest))
+            }
         };
         error
     }

@@ -15,8 +15,12 @@ pub(crate) enum Reason {
     SnapshotExists,
     /// A Milvus that replicates accepts only an import with a commit of its own.
     NeedsOwnCommit,
+    /// The user lacks the privilege of the cluster that an import of binlogs needs.
+    NeedsImportPrivilege,
     /// The collection is loaded without the field of this name.
     FieldNotLoaded(String),
+    /// The request is invalid for this collection, whatever the state of Milvus.
+    InvalidRequest,
 }
 
 impl Reason {
@@ -27,6 +31,7 @@ impl Reason {
             "segments/describe" => ("not found", Reason::NoSegment),
             "jobs/import/describe" => ("import job does not exist", Reason::NoImport),
             "create_snapshot" => ("exist", Reason::SnapshotExists),
+            "jobs/import/create" if message.contains("ImportBinlog") => ("ImportBinlog", Reason::NeedsImportPrivilege),
             "jobs/import/create" => ("auto_commit=true", Reason::NeedsOwnCommit),
             "search" => {
                 let (before, _) = message.split_once("\" not loaded")?;
@@ -35,5 +40,18 @@ impl Reason {
             _ => return None,
         };
         message.contains(phrase).then_some(reason)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_refusals_of_an_import_are_told_apart() {
+        let parse = |message| Reason::parse("/v2/vectordb/jobs/import/create", message);
+        assert_eq!(parse("PrivilegeImportBinlog: permission deny"), Some(Reason::NeedsImportPrivilege));
+        assert_eq!(parse("auto_commit=true is not allowed"), Some(Reason::NeedsOwnCommit));
+        assert_eq!(parse("PrivilegeImport: permission deny"), None);
     }
 }

@@ -1,10 +1,13 @@
-//! Checks that a collection can be loaded and searched, for restore drills.
+//! Checks that a collection can be loaded, counted and searched.
+//!
+//! If Milvus rejects one of these requests as invalid, the fault is the request's: the check is not done, and has not failed.
 
 use std::net::SocketAddr;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_api::milvus as pb;
 use eyrie_milvus::logical::CollectionName;
+use eyrie_milvus::row_bounds::{Counting, rows_expire};
 use eyrie_milvus::salvage::schema::type_name;
 use eyrie_milvus::undo::quote;
 use eyrie_object_storage::bucket::Secret;
@@ -13,12 +16,13 @@ use serde::Serialize;
 use super::collections::COUNTS_BY_QUERY;
 use super::reason::Reason;
 use super::request;
-use crate::commands::restore::TTL;
 use crate::config::{MilvusSettings, Tls};
 use crate::{Error, ErrorKind, Milvus, Result};
 
 /// The property of a collection whose searches must name one value of its partition key.
 const ISOLATION: &str = "partitionkey.isolation";
+/// The data type of a text in a search.
+const VARCHAR: i32 = 21;
 
 /// What Milvus answered for a collection.
 #[derive(Debug, Clone, Serialize)]
@@ -33,6 +37,30 @@ pub struct Searched {
     pub results: Option<usize>,
     /// Whether its rows have a time to live.
     pub rows_expire: bool,
+    /// The checks whose requests Milvus has rejected as invalid, each with its answer.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub not_done: Vec<String>,
+}
+
+impl Searched {
+    /// How its rows were counted.
+    pub fn counting(&self) -> Counting {
+        Counting { is_query: self.loaded, may_lose_rows: self.rows_expire }
+    }
+}
+
+/// The result of a check, or `None` after a line in `not_done` if Milvus has rejected its request as invalid.
+///
+/// # Errors
+/// Any other failure.
+pub fn unless_invalid<T>(check: &str, outcome: Result<T>, not_done: &mut Vec<String>) -> Result<Option<T>> {
+    match outcome {
+        Err(failure) if failure.reason == Some(Reason::InvalidRequest) => {
+            not_done.push(format!("{check} was not done: {}", failure.what));
+            Ok(None)
+        }
+        outcome => outcome.map(Some),
+    }
 }
 
 /// Connects without TLS, and lists the collections.
@@ -86,22 +114,30 @@ pub async fn load_and_search(milvus: &Milvus, name: &CollectionName) -> Result<S
 pub async fn count_and_search(milvus: &Milvus, name: &CollectionName, is_loaded: bool) -> Result<Searched> {
     let mut searched = inspect(milvus, name, is_loaded && milvus.version() >= COUNTS_BY_QUERY).await?;
     if is_loaded && !searched.loaded {
-        searched.results = search_vectors(milvus, name).await?;
+        searched.results = search_vectors(milvus, name, &mut searched.not_done).await?;
     }
     Ok(searched)
 }
 
 /// Counts and searches a collection that must be `loaded`, or else reads its statistics.
 async fn inspect(milvus: &Milvus, name: &CollectionName, loaded: bool) -> Result<Searched> {
-    let rows_expire = milvus.collection(name).await?.properties.iter().any(|one| one.key == TTL && one.value != "0");
-    let (rows, results) = if loaded {
-        let rows = milvus.count_loaded(name, &[]).await?;
-        let rows = rows.ok_or_else(|| Error::new(ErrorKind::Unavailable, "the collection is not loaded"))?;
-        (rows, search_vectors(milvus, name).await?)
-    } else {
-        (milvus.count_stored(name).await?, None)
+    let properties = milvus.collection(name).await?.properties;
+    let rows_expire = rows_expire(properties.iter().map(|pair| (pair.key.as_str(), pair.value.as_str())));
+    let mut not_done = Vec::new();
+    let mut queried = None;
+    let mut results = None;
+    if loaded {
+        let not_loaded = || Error::new(ErrorKind::Unavailable, "the collection is not loaded");
+        let counted = milvus.count_loaded(name, &[]).await.and_then(|rows| rows.ok_or_else(not_loaded));
+        queried = unless_invalid("the count by a query", counted, &mut not_done)?;
+        results = search_vectors(milvus, name, &mut not_done).await?;
+    }
+
+    let rows = match queried {
+        Some(rows) => rows,
+        None => milvus.count_stored(name).await?,
     };
-    Ok(Searched { collection: name.to_string(), rows, loaded, results, rows_expire })
+    Ok(Searched { collection: name.to_string(), rows, loaded: queried.is_some(), results, rows_expire, not_done })
 }
 
 /// Counts the rows of a loaded collection that match an expression, with strong consistency.
@@ -116,26 +152,34 @@ pub async fn count_matching(milvus: &Milvus, name: &CollectionName, expr: String
 
 /// Searches each field with dense vectors of a loaded collection. Returns the lowest number of results, if there is
 /// such a field.
-pub(crate) async fn search_vectors(milvus: &Milvus, name: &CollectionName) -> Result<Option<usize>> {
+pub(crate) async fn search_vectors(
+    milvus: &Milvus,
+    name: &CollectionName,
+    not_done: &mut Vec<String>,
+) -> Result<Option<usize>> {
     let described = milvus.collection(name).await?;
     let fields = described.schema.unwrap_or_default().fields;
     let is_isolated = described.properties.iter().any(|pair| pair.key == ISOLATION);
     let filter = match fields.iter().find(|field| field.is_partition_key && is_isolated) {
-        Some(key) => select_any_tenant(milvus, name, key).await?,
-        None => String::new(),
+        Some(key) => unless_invalid("the search", select_any_tenant(milvus, name, key).await, not_done)?,
+        None => Some(String::new()),
     };
+    let Some(filter) = filter else { return Ok(None) };
 
     let mut found = Vec::new();
     for index in milvus.indexes(name).await? {
         let Some(field) = fields.iter().find(|field| field.name == index.field_name) else { continue };
         let Some(request) = search_request(name, field, &index) else { continue };
-        let results = match milvus.search(pb::SearchRequest { dsl: filter.clone(), ..request }).await {
+        let answer = match milvus.search(pb::SearchRequest { dsl: filter.clone(), ..request }).await {
             // A collection may be loaded without some of its fields.
             Err(failure) if failure.reason == Some(Reason::FieldNotLoaded(field.name.clone())) => continue,
-            answer => answer?.results.map_or(0, |results| results.scores.len()),
+            answer => unless_invalid(&format!("the search in {}", field.name), answer, not_done)?,
         };
+        let Some(answer) = answer else { continue };
+        let results = answer.results.map_or(0, |results| results.scores.len());
         // No row needs to have a nullable vector, and an index of hashes finds only similar vectors.
-        let may_find_none = field.nullable || index.params.iter().any(|pair| pair.value == "MINHASH_LSH");
+        let may_find_none =
+            field.nullable || is_minhash_output(field) || index.params.iter().any(|pair| pair.value == "MINHASH_LSH");
         found.extend((results > 0 || !may_find_none).then_some(results));
     }
     Ok(found.into_iter().min())
@@ -165,7 +209,12 @@ pub async fn release(milvus: &Milvus, name: &CollectionName) -> Result<()> {
     milvus.release_collection(request!(name, ReleaseCollectionRequest {})).await.map(drop)
 }
 
-/// A search for a constant vector; `None` for a field without a dimension.
+/// Only a `MinHash` function has binary output. Milvus accepts only a text for a search in it.
+fn is_minhash_output(field: &pb::FieldSchema) -> bool {
+    field.is_function_output && type_name(field.data_type) == "BinaryVector"
+}
+
+/// A search for a constant; `None` for a field without a dimension.
 fn search_request(
     name: &CollectionName,
     field: &pb::FieldSchema,
@@ -178,9 +227,12 @@ fn search_request(
         "Float16Vector" | "BFloat16Vector" => 16,
         _ => 32,
     };
-    // a small positive number in each of these types
-    let values = vec![vec![0x3c; dimension * bits / 8]];
-    let placeholders = vec![pb::PlaceholderValue { tag: "$0".into(), data_type: field.data_type, values }];
+    // 0x3c is a small positive number in each of these types
+    let (data_type, value) = match is_minhash_output(field) {
+        true => (VARCHAR, b"a text for the search".to_vec()),
+        false => (field.data_type, vec![0x3c; dimension * bits / 8]),
+    };
+    let placeholders = vec![pb::PlaceholderValue { tag: "$0".into(), data_type, values: vec![value] }];
     let params = [("anns_field", field.name.as_str()), ("topk", "10"), ("params", "{}"), ("round_decimal", "-1")];
     let params = params.into_iter().map(|(key, value)| pb::KeyValuePair { key: key.into(), value: value.into() });
     let search_params = params.chain(index.params.iter().filter(|one| one.key == "metric_type").cloned()).collect();

@@ -39,17 +39,19 @@ pub enum LocalLayout {
     Plain,
     /// The [`NestedFiles`] in the subfolder, and the others under their names.
     Nested,
-    /// The keys and the folder disagree, or the keys name no exact release.
+    /// The keys and the folder disagree, or the keys name no release.
     Unknown,
 }
 
 impl LocalLayout {
     /// That of the release that has last started on these keys. `is_migrated`: the folder has a [`MIGRATION_LOCK`].
     pub fn of(layout: &Layout, is_migrated: bool) -> Self {
-        match (is_nesting(layout), is_migrated) {
+        let started = layout.last_started.as_deref();
+        let may_nest = started.is_some_and(|version| ReleaseFault::NestsLocalFiles.may_affect_version(version));
+        match is_migrated {
             _ if layout.release() < Release::V3_0 => Self::Plain,
-            (true, false) => Self::Nested,
-            (false, true) => Self::Plain,
+            false if may_nest => Self::Nested,
+            true if !is_nesting(layout) => Self::Plain,
             _ => Self::Unknown,
         }
     }

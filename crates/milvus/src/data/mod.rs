@@ -8,6 +8,7 @@ pub mod local_storage;
 pub mod logical;
 pub mod long_texts;
 pub mod object;
+pub mod row_bounds;
 pub mod salvage;
 pub mod undo;
 pub mod wal;

@@ -284,6 +284,31 @@ pub struct SegmentInfo {
     /// Since 3.0: when its import was committed. Unless it is 0, all rows count as written at this time.
     #[prost(uint64, tag = "36")]
     pub commit_timestamp: u64,
+    /// After 3.0.0. A segment with a manifest then has no keys of logs, and only these totals.
+    #[prost(message, optional, tag = "38")]
+    pub stats: ::core::option::Option<Statistics>,
+}
+#[derive(serde::Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Statistics {
+    #[prost(int64, tag = "1")]
+    pub insert_binlog_size: i64,
+    #[prost(int64, tag = "2")]
+    pub stats_binlog_size: i64,
+    #[prost(int64, tag = "3")]
+    pub delta_binlog_size: i64,
+    #[prost(int64, tag = "4")]
+    pub delete_num_rows: i64,
+    #[prost(int64, tag = "5")]
+    pub insert_binlog_count: i64,
+    #[prost(uint64, tag = "9")]
+    pub timestamp_from: u64,
+    #[prost(uint64, tag = "10")]
+    pub timestamp_to: u64,
+    #[prost(uint64, tag = "11")]
+    pub delta_timestamp_from: u64,
+    #[prost(uint64, tag = "12")]
+    pub delta_timestamp_to: u64,
 }
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, ::prost::Message)]

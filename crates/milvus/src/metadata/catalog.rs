@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use crate::data::documents::foreign_folder;
+use crate::data::wal::columns::is_known_type;
 use crate::ids::{CollectionId, DatabaseId, FieldId, HybridTs, IndexId, PartitionId, TaskId};
 use crate::metadata::broadcast::is_finished_task;
 use crate::metadata::imports::{Import, ImportKeys};
@@ -85,6 +86,33 @@ pub struct Collection {
     pub ttl_secs: Option<u64>,
     /// The source of an external collection, without credentials.
     pub external: Option<String>,
+    /// The partitions that are loaded.
+    #[serde(skip)]
+    pub loaded_partitions: BTreeSet<PartitionId>,
+    /// Whether a field has a type whose values this crate cannot read.
+    #[serde(skip)]
+    pub has_unknown_type: bool,
+}
+
+/// Why the rows of a collection cannot be brought back into a running Milvus.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ImportObstacle {
+    /// It is an external collection.
+    External,
+    /// Its database is encrypted.
+    Encrypted,
+    /// A field has an unknown type.
+    UnknownType,
+}
+
+impl std::fmt::Display for ImportObstacle {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::External => "the rows of an external collection are not stored in Milvus",
+            Self::Encrypted => "Milvus encrypts the files of the database",
+            Self::UnknownType => "a field has a type that this release of Eyrie does not know",
+        })
+    }
 }
 
 /// State of a collection.
@@ -157,6 +185,24 @@ impl Catalog {
         format!("{}.{}", self.name_of_database(database), found.name)
     }
 
+    /// The existing collections whose schemas show that their rows cannot be imported or undone.
+    pub fn list_import_obstacles(&self) -> BTreeMap<ImportObstacle, Vec<CollectionId>> {
+        let mut found = BTreeMap::<_, Vec<_>>::new();
+        for (id, collection) in &self.collections {
+            let obstacle = match collection {
+                _ if collection.state != CollectionState::Created || collection.name.is_empty() => continue,
+                Collection { external: Some(_), .. } => ImportObstacle::External,
+                Collection { database: Some(database), .. } if self.encrypted.contains(database) => {
+                    ImportObstacle::Encrypted
+                }
+                Collection { has_unknown_type: true, .. } => ImportObstacle::UnknownType,
+                _ => continue,
+            };
+            found.entry(obstacle).or_default().push(*id);
+        }
+        found
+    }
+
     /// A database's name, for messages.
     pub(crate) fn name_of_database(&self, id: DatabaseId) -> String {
         let unnamed = || if id == DEFAULT_DATABASE { "default".into() } else { format!("database {id}") };
@@ -177,7 +223,9 @@ impl Catalog {
                 self.collection(collection).partitions.insert(id, partition.partition_name);
             }
             (Key::Field(collection, id), Value::Field(field)) => {
-                self.collection(collection).fields.insert(id, field.name);
+                let collection = self.collection(collection);
+                collection.has_unknown_type |= !is_known_type(field.data_type);
+                collection.fields.insert(id, field.name);
             }
             (Key::Alias(_, name), Value::Alias(alias)) => {
                 self.collection(CollectionId(alias.collection_id)).aliases.insert(name);
@@ -196,6 +244,9 @@ impl Catalog {
             }
             (Key::FileResource(_), Value::FileResource(_)) => self.file_resources += 1,
             (Key::CollectionLoad(id), _) => self.collection(id).loaded = true,
+            (Key::PartitionLoad(collection, id), _) => {
+                self.collection(collection).loaded_partitions.insert(id);
+            }
             (Key::Segment(path), Value::Segment(segment)) => self.segments.get_or_leftover(path).take(*segment),
             (Key::Logs(kind, path, field), Value::Logs(logs)) => {
                 self.segments.get_or_leftover(path).add(kind, field, &logs);

@@ -86,6 +86,9 @@ pub struct CollectionDescription {
     pub indexes: BTreeMap<String, String>,
     /// Whether the collection is loaded.
     pub loaded: bool,
+    /// Whether only some of its partitions are loaded, so that a query counts only their rows.
+    #[serde(skip)]
+    pub is_partly_loaded: bool,
     /// The segments by state.
     pub segments: SegmentCounts,
     /// Number of rows, including deleted ones.
@@ -236,6 +239,8 @@ impl CollectionDescription {
             fields: collection.fields.keys().filter(|id| id.0 >= FIELD_FIRST).count(),
             indexes: collection.indexes.values().map(|index| (index.name.clone(), index.kind.clone())).collect(),
             loaded: collection.loaded,
+            is_partly_loaded: !collection.loaded_partitions.is_empty()
+                && collection.partitions.keys().any(|id| !collection.loaded_partitions.contains(id)),
             segments: counts,
             rows,
             deletes,

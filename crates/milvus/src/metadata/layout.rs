@@ -156,7 +156,7 @@ impl Layout {
                 *self.classes.entry(key.class()).or_default() += 1;
                 self.generation = self.generation.max(generation_of_key(&key));
                 if let Some(version) = version_in(&key, value) {
-                    self.generation = self.generation.max(generation_of(&version).unwrap_or(self.generation));
+                    self.generation = self.generation.max(least_generation_of(&version).unwrap_or(self.generation));
                     if key == Key::Release {
                         self.last_started = Some(version.clone());
                     }
@@ -356,6 +356,13 @@ fn generation_of(version: &str) -> Option<Generation> {
         Release::V3_0 => Some(Generation::V3_0),
         _ => None,
     }
+}
+
+/// The newest generation that is not later than a release. An unknown later release still has what its predecessors had.
+fn least_generation_of(version: &str) -> Option<Generation> {
+    let release: Release = version.parse().ok()?;
+    let later_ones = [Generation::V3_0, Generation::V2_6];
+    generation_of(version).or_else(|| later_ones.into_iter().find(|generation| generation.release() < release))
 }
 
 /// Whether the keys of a release are supported.

@@ -41,6 +41,15 @@ pub struct Segment {
     pub has_key: bool,
     /// Totals of its logs by kind and field.
     pub logs: BTreeMap<LogKind, BTreeMap<FieldId, LogsSum>>,
+    /// The totals in its own key. After Milvus 3.0.0, a segment with a manifest has no keys of logs.
+    stated: StatedTotals,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct StatedTotals {
+    rows: i64,
+    deletes: i64,
+    bytes: u64,
 }
 
 /// Totals of the logs of one field.
@@ -131,13 +140,14 @@ impl Segment {
     /// Number of rows in the insert logs, taken from the field with the most, since all fields have the same rows.
     pub fn logged_rows(&self) -> i64 {
         let logs = self.logs.get(&LogKind::Insert);
-        logs.and_then(|fields| fields.values().map(|sum| sum.entries).max()).unwrap_or(0)
+        logs.and_then(|fields| fields.values().map(|sum| sum.entries).max()).unwrap_or(0).max(self.stated.rows)
     }
 
     /// Size of the logs in bytes, according to the metadata.
     pub fn log_bytes(&self) -> u64 {
         let sums = self.logs.values().flat_map(BTreeMap::values);
-        sums.map(|sum| u64::try_from(sum.bytes).unwrap_or(0)).fold(0, u64::saturating_add)
+        let listed = sums.map(|sum| u64::try_from(sum.bytes).unwrap_or(0)).fold(0, u64::saturating_add);
+        if listed > 0 { listed } else { self.stated.bytes }
     }
 
     /// Whether the segment is in use: neither dropped nor incomplete.
@@ -148,7 +158,7 @@ impl Segment {
     /// Number of entries in its delete logs.
     pub fn deletes(&self) -> i64 {
         let sums = self.logs.get(&LogKind::Delta).into_iter().flat_map(BTreeMap::values);
-        sums.map(|sum| sum.entries).fold(0, i64::saturating_add)
+        sums.map(|sum| sum.entries).fold(0, i64::saturating_add).max(self.stated.deletes)
     }
 
     /// Takes the value of its key.
@@ -163,6 +173,13 @@ impl Segment {
         self.by_compaction = info.created_by_compaction;
         self.compacted = info.compacted;
         self.visible = is_visible(&info);
+        let totals = info.stats.unwrap_or_default();
+        let sizes = [totals.insert_binlog_size, totals.stats_binlog_size, totals.delta_binlog_size];
+        self.stated = StatedTotals {
+            rows: count_manifest_rows(&info),
+            deletes: totals.delete_num_rows,
+            bytes: sizes.into_iter().map(|size| u64::try_from(size).unwrap_or(0)).fold(0, u64::saturating_add),
+        };
         list_inline_logs(&info).for_each(|(kind, logs)| self.add(kind, FieldId(logs.field_id), logs));
     }
 
@@ -174,6 +191,12 @@ impl Segment {
             sum.bytes = sum.bytes.saturating_add(log.log_size);
         }
     }
+}
+
+/// The rows that a segment has in the files of its manifest, if its key has totals instead of logs; otherwise 0.
+pub(crate) fn count_manifest_rows(info: &proto::SegmentInfo) -> i64 {
+    let has_files = info.stats.is_some_and(|totals| totals.insert_binlog_count > 0 || totals.insert_binlog_size > 0);
+    if has_files && !info.manifest_path.is_empty() { info.num_of_rows } else { 0 }
 }
 
 /// Whether queries see the rows of a segment. Milvus also calls a flushed one "invisible" until it is sorted, but serves
@@ -196,4 +219,28 @@ pub(crate) fn list_inline_logs(info: &proto::SegmentInfo) -> impl Iterator<Item 
         (LogKind::Bm25, &info.bm25statslogs),
     ];
     families.into_iter().flat_map(|(kind, family)| family.iter().map(move |logs| (kind, logs)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_segment_without_keys_of_logs_is_counted_by_its_totals() {
+        let totals = proto::Statistics { insert_binlog_count: 3, delete_num_rows: 50, ..Default::default() };
+        let info = proto::SegmentInfo {
+            state: 2,
+            num_of_rows: 1000,
+            manifest_path: r#"{"ver": 1, "base_path": "files/insert_log/1/2/3"}"#.into(),
+            stats: Some(totals),
+            ..Default::default()
+        };
+        let mut segment = Segment::default();
+
+        segment.take(info.clone());
+        assert_eq!((segment.state, segment.visible_rows(), segment.deletes()), (SegmentState::Growing, 1000, 50));
+
+        segment.take(proto::SegmentInfo { stats: None, ..info });
+        assert_eq!((segment.visible_rows(), segment.deletes()), (0, 0));
+    }
 }

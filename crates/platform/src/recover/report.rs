@@ -80,6 +80,7 @@ impl Report {
 
         self.warnings.iter().try_for_each(|warning| writeln!(f, "WARNING: {}.", warning.trim_end_matches('.')))?;
         write_list(f, "Failed checks:", &self.checks.failed)?;
+        write_list(f, "Checks not done:", &self.checks.not_done)?;
         let passed = self.checks.passed.clone();
         write_lines(f, "Checked:", &if has_details { passed } else { shorten_to(passed, SUMMARY_LINES_MAX) })?;
         write_lines(f, "Not restored:", &self.lost)?;

@@ -433,6 +433,9 @@ pub struct Verified {
     pub passed: Vec<String>,
     /// One line for each that has not.
     pub failed: Vec<String>,
+    /// One line for each whose request Milvus has rejected as invalid.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub not_done: Vec<String>,
 }
 
 /// Why a task has failed.

@@ -14,7 +14,7 @@ use eyrie_archive::{Revision, UnixMillis};
 use eyrie_message_queue::{Batch, Message, compare_ids, kind_of_type};
 use eyrie_milvus::QueueKind;
 use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::wal::{Body, LogMessage, NamedQueue, PendingInserts, Transactions};
+use eyrie_milvus::wal::{Body, LogMessage, NamedQueue, PendingInserts, Transactions, read_split_insert};
 
 use super::claims::Claims;
 use super::identity::MessageTime;
@@ -329,7 +329,9 @@ impl LogState {
 
     fn add(&mut self, channel: &str, message: &Message, decoded: &LogMessage<'_>) {
         self.has_unreadable |= decoded.body == Body::Unreadable;
-        if let Body::Insert(rows) = decoded.body {
+        let inserted =
+            if let Body::Insert(rows) = decoded.body { Some(rows) } else { read_split_insert(&message.properties) };
+        if let Some(rows) = inserted {
             self.seen.add(channel, rows, millis_of(decoded.time));
             // the right queue has them, once the user has named it
             if let Some(unseen) = self.mark.unseen.as_mut().filter(|unseen| unseen.segment == rows.path.segment.0) {

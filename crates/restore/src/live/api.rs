@@ -4,6 +4,7 @@ use async_recursion::async_recursion as boxed;
 use eyrie_milvus_backup::client::search::connect_ready;
 use eyrie_platform::settings::{MilvusSettings, RunningSettings, read_settings};
 use eyrie_repository::config::MilvusSection;
+use reqwest::StatusCode;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -24,6 +25,27 @@ pub enum ApiState {
     Denied(String),
     /// The request has failed in another way, such as for a certificate.
     Failed(String),
+}
+
+/// What a Milvus says about its settings.
+#[derive(Debug)]
+pub enum SettingsReport {
+    /// The settings with which it has started.
+    Shown(RunningSettings),
+    /// It hides its addresses, or shows them only to root.
+    Hidden,
+    /// It does not respond, or has no such report.
+    Absent,
+}
+
+impl SettingsReport {
+    fn parse(status: StatusCode, body: &[u8]) -> Self {
+        match status {
+            StatusCode::OK if body.starts_with(b"{") => RunningSettings::parse(body).map_or(Self::Hidden, Self::Shown),
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Self::Hidden,
+            _ => Self::Absent,
+        }
+    }
 }
 
 /// The Milvus of `milvus.address`.
@@ -52,7 +74,25 @@ impl RunningMilvus<'_> {
     /// The settings with which it has started, if it reports them.
     #[boxed(?Send)]
     pub async fn read_running_settings(&self) -> Option<RunningSettings> {
-        let running = RunningSettings::parse(&self.get(RunningSettings::PATH).await?)?;
+        match self.read_report().await {
+            SettingsReport::Shown(running) => Some(running),
+            SettingsReport::Hidden | SettingsReport::Absent => None,
+        }
+    }
+
+    /// What it says about its settings.
+    #[boxed(?Send)]
+    pub async fn read_report(&self) -> SettingsReport {
+        let Some((status, body)) = self.get(RunningSettings::PATH).await else { return SettingsReport::Absent };
+        match SettingsReport::parse(status, &body) {
+            SettingsReport::Shown(running) => {
+                self.keep_if_own(running).map_or(SettingsReport::Absent, SettingsReport::Shown)
+            }
+            other => other,
+        }
+    }
+
+    fn keep_if_own(&self, running: RunningSettings) -> Option<RunningSettings> {
         // the port for health checks may be that of another Milvus on the same host
         let port = running.resolve(eyrie_platform::settings::Mode::Standalone)?.port;
         let is_same = [self.0.host_and_port().map(|(_, port)| port), self.read_file().map(|file| file.port)]
@@ -68,7 +108,8 @@ impl RunningMilvus<'_> {
     /// Whether its API takes connections, and it calls itself healthy.
     #[boxed(?Send)]
     pub async fn is_healthy(&self) -> bool {
-        self.connect().await.is_ok() && self.get("/healthz").await.is_some_and(|body| body == b"OK")
+        self.connect().await.is_ok()
+            && self.get("/healthz").await.is_some_and(|(status, body)| status.is_success() && body == b"OK")
     }
 
     /// Opens a connection to its API, and closes it.
@@ -86,7 +127,7 @@ impl RunningMilvus<'_> {
         }
     }
 
-    async fn get(&self, path: &str) -> Option<Vec<u8>> {
+    async fn get(&self, path: &str) -> Option<(StatusCode, Vec<u8>)> {
         let (host, _) = self.0.host_and_port()?;
         let port = self.read_file().map_or(HEALTH_PORT, |settings| settings.health_port);
         // an error means that a provider is already installed
@@ -94,6 +135,24 @@ impl RunningMilvus<'_> {
         let builder = reqwest::Client::builder().no_proxy().redirect(reqwest::redirect::Policy::none());
         let client = builder.tls_certs_only([]).timeout(MILVUS_PROBE_LIMIT).build().ok()?;
         let response = client.get(format!("http://{host}:{port}{path}")).send().await.ok()?;
-        Some(response.error_for_status().ok()?.bytes().await.ok()?.to_vec())
+        Some((response.status(), response.bytes().await.ok()?.to_vec()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hidden_addresses_differ_from_a_missing_report() {
+        let report =
+            |etcd: &str| format!(r#"{{"etcdendpoints": "{etcd}[FileSource]", "etcdrootpath": "by-dev[FileSource]"}}"#);
+        let parse = |status, body: &str| SettingsReport::parse(status, body.as_bytes());
+
+        assert!(matches!(parse(StatusCode::OK, &report("etcd:2379")), SettingsReport::Shown(_)));
+        assert!(matches!(parse(StatusCode::OK, &report("*****")), SettingsReport::Hidden));
+        assert!(matches!(parse(StatusCode::UNAUTHORIZED, ""), SettingsReport::Hidden));
+        assert!(matches!(parse(StatusCode::NOT_FOUND, ""), SettingsReport::Absent));
+        assert!(matches!(parse(StatusCode::OK, "<html>"), SettingsReport::Absent));
     }
 }

@@ -28,7 +28,7 @@ use eyrie_repository::milvus_bucket::MilvusBucket;
 use eyrie_repository::source::Source;
 use eyrie_repository::{Error, ErrorKind, Result};
 
-pub use self::api::{ApiState, RunningMilvus};
+pub use self::api::{ApiState, RunningMilvus, SettingsReport};
 pub(crate) use self::archived::ArchivedFiles;
 pub use self::check::check_keys;
 pub(crate) use self::check::{Checked, examine};

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use eyrie_milvus::{Layout, ObjectRoot, QueueKind, Release};
+use eyrie_milvus::{Layout, NamedRelease, ObjectRoot, QueueKind, ReleaseFault};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_repository::RequestedPoint;
 
@@ -109,7 +109,7 @@ pub struct Changes {
     /// Which instances to restore.
     pub which: InstanceSelection,
     /// The Milvus release that will run on the restored data; `None`: the same or a newer one.
-    pub release: Option<Release>,
+    pub release: Option<NamedRelease>,
     /// Milvus will run beside the source. Settings in etcd that could connect it to the source's storage are removed.
     pub beside_source: bool,
     /// Milvus will have a single query node.
@@ -129,9 +129,17 @@ impl Changes {
         self.old_queue.is_some() || matches!(self.queue, QueueTarget::Named(_))
     }
 
-    /// Whether the target release is older than the one that wrote these keys.
+    /// Whether the release that will start on these keys may have a fault.
+    pub(super) fn may_have_fault(&self, layout: &Layout, fault: ReleaseFault) -> bool {
+        match self.release.filter(|release| release.precedes(layout)) {
+            Some(older) => fault.may_affect_version(&older.to_string()),
+            None => fault.may_affect(layout),
+        }
+    }
+
+    /// Whether the target release is of an older line than the one that wrote these keys.
     pub(super) fn is_downgrade(&self, layout: &Layout) -> bool {
-        self.release.is_some_and(|release| release < layout.release())
+        self.release.is_some_and(|release| release.line < layout.release())
     }
 }
 

@@ -17,7 +17,7 @@ use eyrie_milvus::salvage::schema::TIME_FIELD;
 use self::folder::FolderWriter;
 use super::counts::rows_expire;
 use super::import::segment_path;
-use super::known::misses_column_groups;
+use super::known::may_miss_column_groups;
 use super::new_times::NewTimes;
 use super::row_selection::VERIFY_BACKUP;
 use super::term_vectors::missing_term_fields;
@@ -83,7 +83,7 @@ impl Run<'_> {
 
         let times = self.read_new_times(item, journal).await?;
         let needs_commit_times = rows_expire(item) && item.key.is_none();
-        let needs_plain_logs = misses_column_groups(self.milvus, self.settings);
+        let needs_plain_logs = may_miss_column_groups(self.milvus, self.settings) && item.key.is_none();
         Ok(Conversion { fields: fields.collect(), times, needs_commit_times, needs_plain_logs })
     }
 

@@ -2,17 +2,15 @@
 //!
 //! Milvus's statistics include deleted and expired rows until a compaction removes them; a query never does.
 
+use eyrie_milvus::row_bounds::{self, Counting, GivenRows};
+
 use super::Run;
 use super::import::advise_new_start;
 use super::load::list_loaded_partitions;
 use super::plan::{Action, Item};
+use crate::client::search::unless_invalid;
 use crate::repository::journal::Journal;
 use crate::{Error, ErrorKind, Result};
-
-/// Property that makes rows expire.
-pub(crate) const TTL: &str = "collection.ttl.seconds";
-/// Property that names a field with the time at which each row expires (3.0).
-const TTL_FIELD: &str = "ttl_field";
 
 impl Run<'_> {
     /// Compares Milvus's statistics with the imported rows.
@@ -55,14 +53,18 @@ impl Run<'_> {
     pub(super) async fn count_expired_rows(&self, item: &Item, journal: &Journal, imported: u64) -> Result<u64> {
         let partitions = list_loaded_partitions(&item.collection);
         let imported = if partitions.is_empty() { imported } else { rows_in(item, journal, &partitions) };
-        let found = self.milvus.count_loaded(&item.target, &partitions).await?.unwrap_or(imported);
+        let mut not_done = Vec::new();
+        let counted = self.milvus.count_loaded(&item.target, &partitions).await;
+        let found = unless_invalid("the count by a query", counted, &mut not_done)?.flatten().unwrap_or(imported);
+        not_done.iter().for_each(|check| self.reporter.warn(format!("{}: {check}", item.target)));
         if found == imported {
             return Ok(0);
         }
 
         let target = &item.target;
         let what = format!("{target} has {found} rows after loading, but {imported} were imported");
-        if found < imported && rows_expire(item) {
+        let given = GivenRows { stored: imported, live: Some(imported), ..GivenRows::default() };
+        if given.bound(Counting { is_query: true, may_lose_rows: rows_expire(item) }).contains(&found) {
             self.reporter.warn(format!("{what}; rows may have expired"));
             return Ok(imported - found);
         }
@@ -81,6 +83,6 @@ fn rows_in(item: &Item, journal: &Journal, partitions: &[String]) -> u64 {
 /// Whether rows of the collection expire.
 pub(super) fn rows_expire(item: &Item) -> bool {
     let of_schema = item.collection.schema.iter().flat_map(|schema| &schema.properties);
-    let mut properties = item.collection.properties.iter().chain(of_schema);
-    properties.any(|pair| pair.key == TTL_FIELD || pair.key == TTL && pair.value != "0")
+    let properties = item.collection.properties.iter().chain(of_schema);
+    row_bounds::rows_expire(properties.map(|pair| (pair.key.as_str(), pair.value.as_str())))
 }

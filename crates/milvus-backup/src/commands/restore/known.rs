@@ -3,8 +3,8 @@
 use eyrie_milvus::ReleaseFault;
 use eyrie_milvus::logical::layout;
 use eyrie_milvus::logical::meta::SegmentBackup;
+use eyrie_milvus::row_bounds::TTL;
 
-use super::counts::TTL;
 use super::import::COMMITS_IMPORTS;
 use super::plan::{Action, Item};
 use crate::client::milvus::{Milvus, Version};
@@ -66,11 +66,17 @@ pub(super) fn check(milvus: &Milvus, items: &[Item]) -> Result<Vec<String>> {
     Ok(known)
 }
 
-/// Whether Milvus's import would not find the files of column groups.
-pub(super) fn misses_column_groups(milvus: &Milvus, settings: &Settings) -> bool {
-    // The import lists column groups at their path, but then opens them in the subfolder.
+/// Whether Milvus's import is known not to find the files of column groups. It lists them at their path, but then opens
+/// them in the subfolder.
+fn misses_column_groups(milvus: &Milvus, settings: &Settings) -> bool {
     let is_nesting = ReleaseFault::NestsLocalFiles.affects_version(&milvus.version().to_string());
     settings.storage.provider == Provider::Local && is_nesting
+}
+
+/// The same for a build whose version does not tell. Every Milvus imports converted files.
+pub(super) fn may_miss_column_groups(milvus: &Milvus, settings: &Settings) -> bool {
+    let may_nest = ReleaseFault::NestsLocalFiles.may_affect_version(milvus.version_text());
+    settings.storage.provider == Provider::Local && may_nest
 }
 
 /// Applies [`check_unconverted`] to the collections that Milvus has encrypted.

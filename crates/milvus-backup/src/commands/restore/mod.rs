@@ -52,7 +52,6 @@ use futures::StreamExt;
 use tokio::sync::Semaphore;
 
 pub use self::changes::{Changes, Single, Without};
-pub(crate) use self::counts::TTL;
 pub(crate) use self::deletes::L0Deletes;
 pub(crate) use self::import::COMMITS_IMPORTS;
 use self::integrity::Folders;

@@ -17,11 +17,12 @@ use eyrie_milvus::undo::select_keys;
 use eyrie_text::plural;
 
 use super::import::{COMMITS_IMPORTS, REST_IMPORTS};
-use super::{Item, Run, TTL};
+use super::{Item, Run};
 use crate::Result;
 use crate::client::request;
 use crate::limits::KEYS_PER_QUERY;
 use crate::repository::journal::{Head, Journal};
+use eyrie_milvus::row_bounds::TTL;
 
 /// Maps the timestamps of a collection's rows to consecutive ones.
 pub(super) struct NewTimes {

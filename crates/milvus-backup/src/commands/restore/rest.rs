@@ -34,6 +34,10 @@ impl Run<'_> {
                 body["options"]["auto_commit"] = json!("false");
                 self.ask("create", &body).await?
             }
+            Err(refusal) if refusal.reason == Some(Reason::NeedsImportPrivilege) => {
+                let grant = "grant the user the privilege ImportBinlog on all databases and collections (`*`, `*`)";
+                return Err(refusal.advise(self.then(grant)));
+            }
             created => created?,
         };
         let job = data["jobId"].as_str().map(str::to_owned).or_else(|| number(&data["jobId"]).map(|id| id.to_string()));

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::{Error, ErrorKind, Result};
-use crate::commands::restore::TTL;
+use eyrie_milvus::row_bounds::TTL;
 
 /// Reads a schema for the collection with this id. Accepts the edited output of `salvage schema`, the output of
 /// `milvus-backup get` for an old backup, and the collection or schema object within that.

@@ -27,7 +27,7 @@ pub struct ChunkReader {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Content {
     Values(Physical),
-    Lists { item_level: i16 },
+    Lists(lists::ListLevels),
 }
 
 impl ChunkReader {
@@ -39,7 +39,7 @@ impl ChunkReader {
     ) -> Result<Self, Error> {
         let values_max = match content {
             Content::Values(_) => rows,
-            Content::Lists { .. } => metadata.num_values().unsigned_abs().min(LOG_VALUES_MAX) as usize,
+            Content::Lists(_) => metadata.num_values().unsigned_abs().min(LOG_VALUES_MAX) as usize,
         };
 
         call_library(BAD_PAGE, || {
@@ -59,7 +59,7 @@ impl ChunkReader {
         self.rows_left -= rows;
         let column = call_library(BAD_PAGE, || match self.content {
             Content::Values(physical) => decode(&mut self.reader, physical, rows),
-            Content::Lists { item_level } => lists::decode(&mut self.reader, rows, item_level),
+            Content::Lists(levels) => lists::decode(&mut self.reader, rows, levels),
         })?;
 
         let value_count = column.valid.iter().filter(|is_valid| **is_valid).count();

@@ -226,7 +226,11 @@ impl Parquet {
         let metadata = self.metadata.row_group(chunk.row_group).column(chunk.column);
         let content = match (self.columns[chunk.column].physical, metadata.column_descr()) {
             (Some(physical), _) => Content::Values(physical),
-            (None, column) if column.max_rep_level() == 1 => Content::Lists { item_level: column.max_def_level() },
+            (None, column) if column.max_rep_level() == 1 => {
+                let is_nullable =
+                    self.metadata.file_metadata().schema_descr().get_column_root(chunk.column).is_optional();
+                Content::Lists(super::lists::ListLevels { list: i16::from(is_nullable), item: column.max_def_level() })
+            }
             (None, _) => return Err(UNSUPPORTED),
         };
         ChunkReader::open(metadata, content, (chunk.rows.end - chunk.rows.start) as usize, bytes)

@@ -24,8 +24,6 @@ use crate::Error;
 
 const TOO_LONG: Error = Error::binlog("the data is too large for a binlog");
 const OTHER_TYPE: Error = Error::binlog("the type of the values differs from the column type");
-/// The definition level of an item that exists, in a list that cannot be null.
-const LIST_ITEM_LEVEL: i16 = 2;
 /// Parquet's converted types of Milvus's data types: Int8, Int16, String, VarChar and Text. Milvus refuses such a
 /// column without it.
 const CONVERTED_TYPES: [(i32, ConvertedType); 5] = [
@@ -88,32 +86,47 @@ pub fn nullable_log(at: &Descriptor, physical: Physical, values: &Values, valid:
     wrap(at, EventKind::Insert, true, &encode(schema, None, values, Some(valid))?)
 }
 
-/// Creates an insert log in which each row is a list of vectors with `width` bytes each.
-pub(crate) fn list_log(at: &Descriptor, width: usize, rows: &[Vec<u8>]) -> Result<Vec<u8>, Error> {
-    if !rows.iter().all(|row| row.len().is_multiple_of(width)) {
+/// Creates an insert log in which each row is a list of vectors with `width` bytes each. `valid` is given for a nullable
+/// field, and says for each row whether it has one of `lists`.
+pub(crate) fn list_log(
+    at: &Descriptor,
+    width: usize,
+    lists: &[Vec<u8>],
+    valid: Option<&[bool]>,
+) -> Result<Vec<u8>, Error> {
+    let all_valid = vec![true; lists.len()];
+    let rows = valid.unwrap_or(&all_valid);
+    let has_all_lists = rows.iter().filter(|is_valid| **is_valid).count() == lists.len();
+    if !has_all_lists || !lists.iter().all(|list| list.len().is_multiple_of(width)) {
         return Err(OTHER_TYPE);
     }
+
+    // A null has the definition level 0. The repeated group and the optional item each add one to that of an empty list.
+    let empty_level = i16::from(valid.is_some());
     let mut definitions = Vec::new();
     let mut repetitions = Vec::new();
-    for row in rows {
-        for position in 0..(row.len() / width).max(1) {
-            definitions.push(if row.is_empty() { 0 } else { LIST_ITEM_LEVEL });
+    let mut lens = lists.iter().map(|list| list.len() / width);
+    for is_valid in rows {
+        let len = if *is_valid { lens.next() } else { None };
+        for position in 0..len.unwrap_or(0).max(1) {
+            definitions.push(len.map_or(0, |len| if len == 0 { empty_level } else { empty_level + 2 }));
             repetitions.push(i16::from(position > 0));
         }
     }
 
+    let repetition = if valid.is_some() { "optional" } else { "required" };
     let item = format!("optional fixed_len_byte_array({width}) item;");
-    let schema = format!("message schema {{ required group val (LIST) {{ repeated group list {{ {item} }} }} }}");
+    let schema = format!("message schema {{ {repetition} group val (LIST) {{ repeated group list {{ {item} }} }} }}");
     let schema = call_library(OTHER_TYPE, || parse_message_type(&schema))?;
     let payload = encode_with(Arc::new(schema), None, |writer| {
-        let vectors = split_vectors(&rows.concat(), width);
+        let vectors = split_vectors(&lists.concat(), width);
         get_typed_column_writer_mut::<FixedLenByteArrayType>(writer).write_batch(
             &vectors,
             Some(&definitions),
             Some(&repetitions),
         )
     })?;
-    wrap(at, EventKind::Insert, false, &payload)
+    wrap(at, EventKind::Insert, valid.is_some(), &payload)
 }
 
 /// Puts a Parquet file into a log, as its only event.

@@ -14,7 +14,7 @@ use super::stored_segments::Removed;
 use crate::data::documents::{ListedFile, ListedRows, list_rows};
 use crate::data::object::{ObjectName, ObjectRoot};
 use crate::data::salvage::schema::{ROW_ID_FIELD, TIME_FIELD};
-use crate::data::wal::columns::{ARRAY_OF_VECTORS, locate_values};
+use crate::data::wal::columns::locate_values;
 use crate::ids::CollectionId;
 use crate::metadata::references::named;
 
@@ -183,8 +183,6 @@ fn find_unconvertible_field(schema: &CollectionSchema, folder: &SegmentFolder) -
         let (id, name) = (field.field_id, &field.name);
         if let Err(error) = locate_values(&field) {
             Some(error.to_string())
-        } else if field.data_type == ARRAY_OF_VECTORS && field.nullable {
-            Some(format!("the field {name} is a nullable array of vectors, which cannot be converted"))
         } else if is_stored(id) || field.nullable || field.is_dynamic || computable.iter().any(|terms| terms.id == id) {
             None
         } else {

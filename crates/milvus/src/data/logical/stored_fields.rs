@@ -61,7 +61,7 @@ impl FieldSchema {
     pub fn encode_log(&self, at: &Descriptor, column: Column) -> Result<Vec<u8>, Error> {
         let at = Descriptor { field: self.field_id, data_type: self.data_type, ..*at };
         if self.data_type == ARRAY_OF_VECTORS {
-            return self.encode_lists(&at, column);
+            return self.encode_lists(&at, &column);
         }
 
         let physical = locate_values(self)?.0;
@@ -116,13 +116,14 @@ impl FieldSchema {
         self.data_type == TIMESTAMPTZ && (has_base64 || self.encoded_default().is_ok_and(|default| !default.is_empty()))
     }
 
-    fn encode_lists(&self, at: &Descriptor, column: Column) -> Result<Vec<u8>, Error> {
+    fn encode_lists(&self, at: &Descriptor, column: &Column) -> Result<Vec<u8>, Error> {
         let element = FieldSchema { data_type: self.element_type, ..self.clone() };
-        let (Some(width), Values::Texts(rows)) = (element.vector_len(), column.without_nulls()?) else {
+        let (Some(width), Values::Texts(lists)) = (element.vector_len(), &column.values) else {
             return Err(OTHER_TYPE);
         };
+        let valid = (self.nullable || lists.len() < column.valid.len()).then_some(&column.valid[..]);
         // Under the field's own type, Milvus demands Arrow's metadata in the file. Its import goes by the schema.
-        binlog::list_log(&Descriptor { data_type: ARRAY, ..*at }, width, &rows)
+        binlog::list_log(&Descriptor { data_type: ARRAY, ..*at }, width, lists, valid)
     }
 
     /// Milvus 2.6.3 flushes a null geometry as an empty one.
@@ -165,6 +166,18 @@ mod tests {
         assert_eq!(reader.read(2).unwrap().values, Values::Texts(rows[..2].to_vec()));
         assert_eq!(reader.read(1).unwrap().values, Values::Texts(rows[2..].to_vec()));
         assert!(reader.read(1).is_err());
+    }
+
+    #[test]
+    fn a_null_list_of_vectors_stays_different_from_an_empty_one() {
+        let values = Values::Texts(vec![vec![1; 8], Vec::new(), vec![2; 4]]);
+        let column = Column { values, valid: vec![false, true, true, false, true] };
+        let field = FieldSchema { nullable: true, ..make_field(ARRAY_OF_VECTORS) };
+
+        let read = reopen(&field, column.clone()).read(5).unwrap();
+
+        assert_eq!((read.values, read.valid), (column.values, column.valid));
+        assert_eq!(reopen(&field, field.fill_older_rows(2).unwrap()).read(2).unwrap().valid, [false; 2]);
     }
 
     #[test]

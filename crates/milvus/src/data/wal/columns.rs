@@ -8,7 +8,7 @@ use prost::Message;
 use super::message::{FIELD_OF_COLUMN, LogMessage, TIMES};
 use crate::data::binlog::{self, Descriptor, EventKind, Physical, Values};
 use crate::data::logical::bm25::{self, TermField};
-use crate::data::logical::meta::{CollectionSchema, FieldSchema};
+use crate::data::logical::meta::{CollectionSchema, FieldSchema, KeyValue};
 use crate::data::long_texts::TEXT;
 use crate::data::salvage::schema::{ROW_ID_FIELD, TIME_FIELD, type_name};
 use crate::data::salvage::{PrimaryKey, format_delete};
@@ -305,6 +305,12 @@ pub(crate) fn locate_values(field: &FieldSchema) -> Result<(Physical, &'static [
         "ArrayOfVector" => (Physical::Text, &[VECTORS, 8, 2]),
         other => return Err(invalid(format!("the field {name} is of {other}, which cannot be converted"))),
     })
+}
+
+/// Whether the values of a field of this type can be converted.
+pub(crate) fn is_known_type(data_type: i32) -> bool {
+    let type_params = vec![KeyValue { key: "dim".into(), value: "8".into() }];
+    locate_values(&FieldSchema { data_type, type_params, ..FieldSchema::default() }).is_ok()
 }
 
 /// The bytes of the vectors in an encoded `VectorField`.

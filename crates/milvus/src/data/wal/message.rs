@@ -70,7 +70,7 @@ pub enum Body {
     Rollback,
     /// Another change, such as the creation of a collection. [`LaterChanges`](super::LaterChanges) finds those that the keys lack.
     Other,
-    /// It goes to a single shard, and its type is that of a newer Milvus.
+    /// It goes to a single shard, and its type or its form is that of a newer Milvus, such as a chunk of a split message.
     Unknown,
     /// It is not a message of Milvus.
     Unreadable,

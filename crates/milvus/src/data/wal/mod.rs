@@ -35,7 +35,7 @@ pub use self::replay_proof::{Presence, ReplayScan, ReplayedSegment, ReplayedShar
 pub use self::sample::KeySample;
 pub use self::segments::{NewLog, SegmentBuilder};
 pub use self::stored_segments::StoredSegments;
-pub use self::streaming::{Properties, confirm_from, describe_tick, truncates_shard};
+pub use self::streaming::{Properties, confirm_from, describe_tick, read_split_insert, truncates_shard};
 pub use self::switch::{NamedQueue, is_opening_tick};
 pub use self::transactions::{Request, Transactions};
 pub use self::woodpecker::{

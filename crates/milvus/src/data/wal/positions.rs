@@ -264,6 +264,11 @@ impl LogPositions {
         self.own_logs().filter_map(Log::format).max().unwrap_or_default()
     }
 
+    /// Whether its logs show the Woodpecker of Milvus 3.0 and of late releases of 2.6.
+    pub fn has_later_woodpecker(&self) -> bool {
+        self.own_logs().any(|log| log.format() == Some(WoodpeckerFormat::V6))
+    }
+
     /// Whether Woodpecker runs as a service, whose servers keep the newest messages on their own disks.
     pub fn is_woodpecker_service(&self) -> bool {
         self.own_logs().any(Log::is_of_service)

@@ -23,6 +23,7 @@ use crate::limits::{LOG_ENDS_KEPT, REPEATED_DELETES_AGE_MAX_MS};
 use crate::metadata::imports::{ImportCommit, STATE_OF_JOB, is_decided};
 use crate::metadata::key::{Key, LogKind};
 use crate::metadata::roots::Roots;
+use crate::metadata::segment::count_manifest_rows;
 use crate::metadata::value::{DROPPED_STATES, SegmentLevel, SegmentState, TOMBSTONE};
 use crate::metadata::wire::{put_number, read_bytes, read_id, read_number};
 use crate::proto;
@@ -426,6 +427,13 @@ impl Replay {
         *last = id.max(*last);
     }
 
+    fn add_log_ends(&mut self, ends: impl Iterator<Item = u64>) {
+        self.log_ends.extend(ends.map(HybridTs));
+        while self.log_ends.len() > LOG_ENDS_KEPT {
+            self.log_ends.pop_first();
+        }
+    }
+
     fn read_key(&mut self, key: &Key, value: &[u8]) {
         match key {
             Key::Collection(_, id) => {
@@ -451,6 +459,12 @@ impl Replay {
             Key::Segment(path) => {
                 let info = proto::SegmentInfo::decode(value).unwrap_or_default();
                 self.folders.add(*path, &info.manifest_path);
+                if let (rows @ 1.., Some(totals)) = (count_manifest_rows(&info), info.stats) {
+                    self.stored_rows.entry(*path).or_insert(rows.unsigned_abs());
+                    self.add_log_ends(
+                        [totals.timestamp_to, totals.delta_timestamp_to].into_iter().filter(|end| *end > 0),
+                    );
+                }
                 let (level, is_live) = (SegmentLevel::from_number(info.level), info.state != SegmentState::DROPPED);
                 if let Some(start) = info.start_position.filter(|_| is_live) {
                     self.starts.insert(*path, (info.insert_channel.clone(), HybridTs(start.timestamp)));
@@ -483,10 +497,7 @@ impl Replay {
                 } else {
                     self.stored_rows.entry(*path).or_insert_with(|| count_rows(&logs));
                 }
-                self.log_ends.extend(logs.iter().map(|log| HybridTs(log.timestamp_to)));
-                while self.log_ends.len() > LOG_ENDS_KEPT {
-                    self.log_ends.pop_first();
-                }
+                self.add_log_ends(logs.iter().map(|log| log.timestamp_to));
             }
             _ => {}
         }

@@ -25,6 +25,8 @@ const TRANSACTION: &str = "_tx";
 pub(super) const SHARD: &str = "_vc";
 pub(crate) const BROADCAST: &str = "_bh";
 const CIPHER: &str = "_ch";
+/// The number of a chunk, and the number of chunks, in a part of a message that Milvus has split (after 3.0.1).
+const CHUNK_MARKS: [&str; 2] = ["_ci", "_ct"];
 /// The ID from which a consumer finds all later messages, or the mark that it is the message's own.
 pub(super) const CONFIRMED_ID: &str = "_lc";
 const CONFIRMS_ITSELF: &str = "_lcs";
@@ -67,6 +69,8 @@ pub(super) fn decode<'m>(properties: &Properties, payload: &'m [u8]) -> Option<L
     let header = || STANDARD.decode(properties.get(HEADER)?).ok();
 
     let body = match properties.get(TYPE)?.parse().ok()? {
+        // Each chunk has the properties of its whole message, but only a part of its payload.
+        _ if is_chunk(properties) => Body::Unknown,
         TICK => Body::Tick,
         INSERT => Body::Insert(read_insert(&header()?)?),
         DELETE => Body::Delete(read_delete(&header()?, payload)),
@@ -84,6 +88,18 @@ pub(super) fn decode<'m>(properties: &Properties, payload: &'m [u8]) -> Option<L
         None => None,
     };
     Some(LogMessage { time, body, payload, transaction, is_streaming: true })
+}
+
+fn is_chunk(properties: &Properties) -> bool {
+    CHUNK_MARKS.iter().any(|mark| properties.contains_key(*mark))
+}
+
+/// The rows of the whole insert, if a message is a chunk of one.
+pub fn read_split_insert(properties: &Properties) -> Option<Rows> {
+    if !is_chunk(properties) || properties.get(TYPE)?.parse() != Ok(INSERT) {
+        return None;
+    }
+    read_insert(&STANDARD.decode(properties.get(HEADER)?).ok()?)
 }
 
 /// Whether a message removes all rows of the shard with this virtual channel.
@@ -156,6 +172,27 @@ fn base_36(number: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_chunks_of_an_insert_are_no_inserts_and_no_repetitions() {
+        // 7 rows for the segment 3 of partition 2 of collection 1
+        let header = STANDARD.encode([8, 1, 18, 8, 8, 2, 16, 7, 34, 2, 8, 3]);
+        let mut properties = describe_tick(HybridTs(5));
+        properties.extend([(TYPE.into(), INSERT.to_string()), (HEADER.into(), header)]);
+        let rows = Rows { path: SegmentPath::new(1, 2, 3), count: 7 };
+        assert_eq!(LogMessage::decode(&properties, b"whole").body, Body::Insert(rows));
+
+        let mut transactions = crate::wal::Transactions::<()>::default();
+        for number in ["0", "1"] {
+            properties.extend([("_ci".into(), number.into()), ("_ct".into(), "2".into())]);
+            let chunk = LogMessage::decode(&properties, b"part");
+            assert_eq!(
+                (chunk.body, chunk.time, read_split_insert(&properties)),
+                (Body::Unknown, HybridTs(5), Some(rows))
+            );
+            assert!(!transactions.is_resent(&chunk));
+        }
+    }
 
     #[test]
     fn a_truncation_concerns_only_its_own_shard() {

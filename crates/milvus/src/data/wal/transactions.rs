@@ -52,8 +52,8 @@ impl<M> Transactions<M> {
     /// Pulsar stores both by default. The running Milvus serves such rows once, from its memory. Only a Milvus that reads
     /// the queue again takes both, since it tells messages apart by their IDs.
     pub fn is_resent(&mut self, message: &LogMessage<'_>) -> bool {
-        // only the streaming service gives each message a time of its own
-        if !message.is_streaming || matches!(message.body, Body::Tick | Body::Unreadable) {
+        // Only the streaming service gives each message a time of its own, and the chunks of one share it.
+        if !message.is_streaming || matches!(message.body, Body::Tick | Body::Unknown | Body::Unreadable) {
             return false;
         }
         if self.recent.len() >= RESENT_MESSAGES_MAX {

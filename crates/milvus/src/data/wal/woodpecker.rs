@@ -26,7 +26,7 @@ const NODES_OF_QUORUM: u32 = 5;
 pub enum WoodpeckerFormat {
     /// That of v0.1.3 to v0.1.14, in Milvus 2.6.0 to 2.6.23.
     V5,
-    /// That of v0.1.29, and of v0.1.33 in Milvus 3.0. Its keys of segments name their servers.
+    /// That of v0.1.29, of v0.1.33 in Milvus 3.0, and of v0.1.42 in later releases of 2.6. Its keys of segments name their servers.
     #[default]
     V6,
 }
@@ -109,6 +109,7 @@ impl NewWoodpecker {
     pub fn of(generation: Generation, roots: &Roots, prefix_setting: Option<&str>) -> Option<Self> {
         let format = match generation {
             Generation::V2_3 | Generation::V2_4 | Generation::V2_5 => return None,
+            // later releases of 2.6 read this version too, and use keys at the top level if there are any
             Generation::V2_6 => WoodpeckerFormat::V5,
             Generation::V3_0 => WoodpeckerFormat::V6,
         };

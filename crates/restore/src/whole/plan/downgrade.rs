@@ -1,6 +1,7 @@
 //! Restores for an older Milvus release than the archived one: only what it can read.
 
-use eyrie_milvus::downgrade;
+use eyrie_milvus::wal::LogPositions;
+use eyrie_milvus::{Layout, NamedRelease, ReleaseFault, downgrade};
 use eyrie_repository::{Error, ErrorKind, Result};
 
 use super::milvus::MilvusInstance;
@@ -22,9 +23,12 @@ impl Planner<'_> {
             );
         }
 
+        for layout in found.iter().map(|one| &one.layout).filter(|layout| !changes.is_downgrade(layout)) {
+            self.notes.extend(check_woodpecker(keys, layout, to)?);
+        }
         for layout in found.iter().map(|one| &one.layout).filter(|layout| changes.is_downgrade(layout)) {
             let from = layout.release();
-            downgrade::check(layout, keys.pairs(), to).map_err(|why| {
+            downgrade::check(layout, keys.pairs(), to.line).map_err(|why| {
                 Error::new(ErrorKind::Request, why.to_string()).caused_by(why).advise(format!(
                     "restore for Milvus {from} (--for-milvus {from}), and copy its collections to the older Milvus \
                      with a client"
@@ -42,4 +46,26 @@ impl Planner<'_> {
         }
         Ok(())
     }
+}
+
+/// Milvus 2.6 has changed its Woodpecker in a patch release. An earlier one starts on the later logs without an error, and
+/// serves none of their rows. Returns a note if it is unknown which Woodpecker the target has.
+fn check_woodpecker(keys: &LiveKeys, layout: &Layout, to: NamedRelease) -> Result<Option<String>> {
+    let target = to.to_string();
+    let may_be_early = to.may_precede(layout) && ReleaseFault::HasEarlyWoodpecker.may_affect_version(&target);
+    if !may_be_early || !LogPositions::read(&layout.roots, keys.pairs()).has_later_woodpecker() {
+        return Ok(None);
+    }
+
+    let from = layout.last_started.clone().unwrap_or_else(|| layout.release().to_string());
+    if ReleaseFault::HasEarlyWoodpecker.affects_version(&target) {
+        let cause = format!("Milvus {to} cannot read the logs of the later Woodpecker in Milvus {from}");
+        return Err(Error::new(ErrorKind::Request, cause).advise(format!(
+            "restore for Milvus {from} (--for-milvus {from}), and copy its collections to the older Milvus with a client"
+        )));
+    }
+    Ok(Some(format!(
+        "start Milvus {from} or later. Milvus 2.6.23 and earlier cannot read the logs of its Woodpecker, and would lose \
+         the unflushed rows without an error"
+    )))
 }

@@ -101,9 +101,8 @@ impl<'p> Planner<'p> {
 
     /// Whether the release that will start on these keys may have a fault.
     pub(super) fn may_have_fault(&self, layout: &Layout, fault: ReleaseFault) -> bool {
-        let downgrade = self.request.changes.as_ref().filter(|changes| changes.is_downgrade(layout));
-        match downgrade.and_then(|changes| changes.release) {
-            Some(older) => fault.may_affect_line(older),
+        match &self.request.changes {
+            Some(changes) => changes.may_have_fault(layout, fault),
             None => fault.may_affect(layout),
         }
     }
@@ -156,7 +155,10 @@ impl<'p> Planner<'p> {
             rows.keys.summary = self.summarize_replay(rows);
             context.queue_steps = queue_steps(found.iter().filter(|one| one.layout.roots.root != rows.keys.root));
             let has_inserts = rows.archived.replay.replayed().values().any(|replayed| replayed.inserts > 0);
-            if has_inserts && ReleaseFault::SkipsFirstFlush.may_affect(&one.layout) && !changes.queue.is_private() {
+            if has_inserts
+                && changes.may_have_fault(&one.layout, ReleaseFault::SkipsFirstFlush)
+                && !changes.queue.is_private()
+            {
                 self.warnings.push(Warning::Rows(RowWarning::FlushMayBeSkipped));
             }
         }

@@ -94,7 +94,7 @@ impl RowPlanner<'_> {
         }
         warnings.extend(list_names(self.milvus, &archived.unread).map(RowWarning::Unread).map(Warning::Rows));
         let hidden = archived.replay.hidden_deletes();
-        if ReleaseFault::IgnoresOlderDeletes.may_affect(self.layout) {
+        if self.changes.may_have_fault(self.layout, ReleaseFault::IgnoresOlderDeletes) {
             warnings.extend(warn_of_hidden_deletes(self.milvus, &hidden));
         }
 
@@ -262,8 +262,9 @@ impl RowPlanner<'_> {
 
     /// The target, if it is a Woodpecker that replaces a queue of another kind, or whose logs the keys do not have.
     fn find_new_woodpecker(&self, rows: &ArchivedRows, config: &QueueConfig) -> Result<Option<NewWoodpecker>> {
-        // Milvus 3.0 may have had its logs below a prefix that it leaves at its next start
-        let has_logs = self.layout.generation < Generation::V3_0 || rows.positions.has_all_woodpecker_logs();
+        // The later Woodpecker may have had its logs below a prefix that it leaves at its next start.
+        let is_later = self.layout.generation >= Generation::V3_0 || rows.positions.has_later_woodpecker();
+        let has_logs = !is_later || rows.positions.has_all_woodpecker_logs();
         if !config.kind().has_keys() || rows.kind.has_keys() && has_logs {
             return Ok(None);
         }
@@ -287,7 +288,7 @@ impl RowPlanner<'_> {
 
     /// Only a configuration that the backup has worked with shows that this Milvus looks there.
     fn check_namespace(&self, config: &QueueConfig, found: &ArchivedRows, warnings: &mut Vec<Warning>) -> Result<()> {
-        if !found.is_streaming || !ReleaseFault::IgnoresPulsarNamespace.may_affect(self.layout) {
+        if !found.is_streaming || !self.changes.may_have_fault(self.layout, ReleaseFault::IgnoresPulsarNamespace) {
             return Ok(());
         }
 

@@ -74,14 +74,17 @@ impl StagedRestore<'_> {
             return Err(super::import::taken_meanwhile(target));
         }
         if verified.is_loaded {
-            search_vectors(milvus, target).await?;
+            // the search under the temporary name has reported what is not done
+            search_vectors(milvus, target, &mut Vec::new()).await?;
         }
         Ok(())
     }
 
     async fn search(&self, collection: &CollectionName, verified: Verified) -> Result<Verified> {
         self.reporter.step(format!("{collection}: searching"));
-        let search_results = search_vectors(&self.milvus.clients.milvus, collection).await?;
+        let mut not_done = Vec::new();
+        let search_results = search_vectors(&self.milvus.clients.milvus, collection, &mut not_done).await?;
+        not_done.iter().for_each(|check| self.reporter.warn(format!("{}: {check}", self.job.target)));
         if search_results == Some(0) && verified.rows > 0 {
             self.reporter.warn(format!("a search in {} has no results, although it has rows", self.job.target));
         }
