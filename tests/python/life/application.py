@@ -12,14 +12,16 @@ from pymilvus import Function, FunctionType, MilvusClient, MilvusException, conn
 
 from . import embedder
 from .deployment import ADDRESS, Deployment
-from .fields import HNSW, STRUCT, Field, Index, Release
+from .fields import HNSW, MINHASH, STRUCT, Field, Index, Release
 from .host import TIMEOUT_SECS, log, retry
 from .known_faults import NO_JSON_STATISTICS, list_harmful_indexes, loads_statistics
-from .model import Collection, Row, Values, draw_collection
+from .model import EXPIRY, Collection, Row, Values, draw_collection
 
 T = TypeVar("T")
 
-PROPERTIES = {"collection.ttl.seconds": 86400, "collection.insertRate.max.mb": 100, "owner": "shop"}
+TTL = "collection.ttl.seconds"
+PROPERTIES: dict[str, object] = {TTL: 86400, "collection.insertRate.max.mb": 100, "owner": "shop"}
+PROPERTIES_OF_3_0: dict[str, object] = {"warmup.scalarField": "disable", "timezone": "UTC"}
 
 
 class NotNow(Exception):
@@ -117,14 +119,21 @@ class Application:
             schema.add_field(field.name, data_type, **field_options)
         if collection.has_field("terms"):
             schema.add_function(Function("bm25", FunctionType.BM25, ["text"], ["terms"]))
+        if collection.has_field("hashes"):
+            params = {"num_hashes": embedder.DIM // 4, "shingle_size": 2}
+            schema.add_function(Function("minhash", FunctionType.MINHASH, ["text"], ["hashes"], params=params))
         if collection.has_embedding_function:
             schema.add_function(embedder.describe_function())
 
         options = {"num_shards": collection.shards, "consistency_level": self.choose(["Strong", "Bounded", "Session"])}
         if collection.has_partition_key:
             options["num_partitions"] = 2
-        isolation = {"partitionkey.isolation": True} if collection.is_isolated else {}
-        options["properties"] = dict(self.rng.sample(list(PROPERTIES.items()), self.rng.randrange(2))) | isolation
+        properties = dict(self.rng.sample(self.list_properties(collection), self.rng.randrange(2)))
+        if collection.is_isolated:
+            properties["partitionkey.isolation"] = True
+        if collection.has_field(EXPIRY):
+            properties["ttl_field"] = EXPIRY
+        options["properties"] = properties
         self.call(collection, "create_collection", schema=schema, **options)
         self.collections.append(collection)
 
@@ -133,10 +142,26 @@ class Application:
                 self.create_index(collection, field)
         self.call(collection, "load_collection")
         self.insert(collection, 200)
+        if collection.has_field(EXPIRY):
+            self.insert_expired(collection)
         return collection
+
+    def list_properties(self, collection: Collection) -> list[tuple[str, object]]:
+        """Those that the collection can have. Its rows expire either by a field or by a time to live."""
+        properties = PROPERTIES | (PROPERTIES_OF_3_0 if self.release >= (3, 0) else {})
+        return [pair for pair in properties.items() if not (pair[0] == TTL and collection.has_field(EXPIRY))]
+
+    def insert_expired(self, collection: Collection) -> None:
+        """Milvus stores these rows, but no query finds them."""
+        rows = [values | {EXPIRY: "2020-01-02T03:04:05Z"} for values in collection.draw_new_rows(self.rng, 10)]
+        self.write(collection, "insert", collection.partitions[0], rows)
+        for values in rows:
+            del collection.rows[values["serial"]]
 
     def list_indexes(self, field: Field) -> list[Index]:
         """Those that the field can have."""
+        if field.name == "hashes":
+            return [MINHASH]
         refused = list_harmful_indexes(self.release, self.deployment) + ["BITMAP"] * (field.name == "id")
         return [index for index in field.type.indexes if index.since <= self.release and index.name not in refused]
 

@@ -9,7 +9,7 @@ from undo_rows import normalize
 from .application import Application, Client
 from .fields import VECTORS
 from .host import log, retry
-from .model import Collection
+from .model import COMPUTED, Collection
 
 # Everything but rows, under names such as `default.birds index vector`.
 Catalog = dict[str, Any]
@@ -118,7 +118,8 @@ def check_rows(app: Application, collection: Collection) -> None:
             serial: normalize(collection.encode(collection.fill_defaults(collection.rows[serial].values)))
             for serial in collection.list_serials(partition)
         }
-        check_equal(f"{collection} {partition}", expected, {row["serial"]: normalize(row) for row in rows})
+        found = {row["serial"]: normalize({key: row[key] for key in row if key not in COMPUTED}) for row in rows}
+        check_equal(f"{collection} {partition}", expected, found)
 
     # A query returns one row for each key, but counts all.
     count = app.call(collection, "query", "", ["count(*)"], **STRONG)[0]["count(*)"]
@@ -131,10 +132,10 @@ def check_searches(app: Application, collection: Collection) -> None:
     rows = [row.values for row in collection.rows.values() if row.values["tenant"] == 0]
     keys = {values["id"] for values in rows}
     for field in collection.fields:
-        source = "text" if field.name == "terms" else field.name
+        source = "text" if field.name in COMPUTED else field.name
         samples = [values[source] for values in rows if values.get(source) is not None]
         if field.type_name in VECTORS and samples:
-            query = [field.type.encode(samples[0])]
+            query = [samples[0] if field.name in COMPUTED else field.type.encode(samples[0])]
             hits = app.call(collection, "search", query, "tenant == 0", anns_field=field.name, **STRONG)[0]
             found = {hit.id for hit in hits}
             assert found and found <= keys, f"a search in {collection}.{field.name} finds {found}"

@@ -22,8 +22,8 @@ SETTINGS = [
     "DATACOORD_IMPORT_SCHEDULEINTERVAL=1",
     "DATANODE_CHANNEL_CHANNELCHECKPOINTUPDATETICKINSECONDS=2",
 ]
-# The longer half of the values of a TEXT field go to files of their own.
-TEXT_SETTING = "DATANODE_TEXT_INLINETHRESHOLD=256"
+# The longer half of the values of a TEXT field go to files of their own. A build without Vortex cannot write these.
+TEXT_SETTING = "DATANODE_TEXT_INLINETHRESHOLD=" + os.environ.get("DATANODE_TEXT_INLINETHRESHOLD", "256")
 DRAWN_SETTINGS = [
     ["DATANODE_SEGMENT_SYNCPERIOD=5"],
     ["DATACOORD_GC_INTERVAL=10", "DATACOORD_GC_DROPTOLERANCE=60"],

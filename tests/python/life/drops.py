@@ -19,6 +19,7 @@ STEPS_PER_COLLECTION = 10
 # The calls that change one collection, and how often each is drawn.
 WEIGHTS = {
     "add_collection_field": 6,
+    "add_collection_struct_field": 2,
     "drop_collection_field": 2,
     "alter_collection_field": 1,
     "alter_collection_properties": 3,

@@ -75,11 +75,8 @@ DENSE = [
     Index("IVF_RABITQ", (2, 6), LISTS),
     Index("AISAQ", (2, 6, 4)),
 ]
-BINARY = [
-    Index("BIN_FLAT"),
-    Index("BIN_IVF_FLAT", params=LISTS),
-    Index("MINHASH_LSH", (2, 6), {"metric_type": "MHJACCARD", "mh_element_bit_width": 32, "mh_lsh_band": 2}),
-]
+MINHASH = Index("MINHASH_LSH", (2, 6), {"metric_type": "MHJACCARD", "mh_element_bit_width": 32, "mh_lsh_band": 2})
+BINARY = [Index("BIN_FLAT"), Index("BIN_IVF_FLAT", params=LISTS), MINHASH]
 INVERTED = [Index("INVERTED", (2, 4)), Index("AUTOINDEX", (2, 5))]
 BITMAP = Index("BITMAP", (2, 5))
 SORTED = Index("STL_SORT")

@@ -9,6 +9,10 @@ from .fields import COMPOUNDS, SCALARS, STRUCT, TEXT, VECTORS, Field, Release, d
 
 Values = dict[str, Any]
 TENANTS = 3
+# Milvus computes these from the field `text`, and the model does not know their values.
+COMPUTED = ("terms", "hashes")
+# With the property `ttl_field`, this field has the time at which its row expires.
+EXPIRY = "until"
 
 
 @dataclass
@@ -60,7 +64,7 @@ class Collection:
         return [self.draw_row(rng, serial) for serial in range(self.next_serial - count, self.next_serial)]
 
     def draw_row(self, rng: Random, serial: int) -> Values:
-        values = {one.name: one.draw_value(rng) for one in self.fields[1:] if one.name != "terms"}
+        values = {one.name: one.draw_value(rng) for one in self.fields[1:] if one.name not in COMPUTED}
         values |= {"serial": serial, "tenant": serial % TENANTS}
         if serial in self.rows:
             values["id"] = self.rows[serial].values["id"]
@@ -69,6 +73,8 @@ class Collection:
 
         if "embedding" in values:
             values["embedding"] = embedder.embed(values["text"])
+        if values.get(EXPIRY):
+            values[EXPIRY] = "21" + values[EXPIRY][2:]
         if self.is_dynamic:
             values[f"dynamic_{serial % 2}"] = rng.randrange(1000)
         return values
@@ -81,7 +87,7 @@ class Collection:
         return values | {one.name: one.type.encode(values[one.name]) for one in present}
 
     def fill_defaults(self, values: Values) -> Values:
-        absent = (one for one in self.fields if values.get(one.name) is None and one.name != "terms")
+        absent = (one for one in self.fields if values.get(one.name) is None and one.name not in COMPUTED)
         return values | {one.name: one.options.get("default_value") for one in absent}
 
 
@@ -110,12 +116,15 @@ def draw_collection(
     further = [
         (Field("terms", "SPARSE_FLOAT_VECTOR"), bool(fields[3].options) and has(0.6)),
         (Field("embedding", "FLOAT_VECTOR"), has(0.3, (2, 6))),
-        (Field("structs", "STRUCT"), has(0.15, STRUCT.since)),
+        (Field("hashes", "BINARY_VECTOR"), has(0.3, (3, 0))),
+        (Field("structs", "STRUCT", {"nullable": True} if has(0.6, (3, 0)) else {}), has(0.25, STRUCT.since)),
         (draw_field(rng, release, "second_vector", VECTORS), has(0.3, (2, 4))),
     ]
     fields += [one for one, is_drawn in further if is_drawn and not is_isolated][:2]
     if may_have_text and has(0.6, TEXT.since):
         fields.append(Field("story", "TEXT", {"nullable": True} if has(0.3) else {}))
+    if has(0.3, (3, 0)):
+        fields.append(Field(EXPIRY, "TIMESTAMPTZ", {"nullable": True}))
 
     partitions = [""] if has_partition_key else ["_default"]
     collection = Collection(database, name, fields, rng.randint(1, 2), has(0.5), partitions, is_isolated)

@@ -25,7 +25,7 @@ use crate::tiers::Tier;
 const MILVUS_PACKAGES: [&str; 4] = ["milvus==2.3.5", "pymilvus==2.3.7", "marshmallow<4", "setuptools<81"];
 /// The client for a Milvus in [`milvus_home`], and for the life test on any release.
 const NEWER_MILVUS_CLIENT: &str = "pymilvus==2.6.19";
-/// The client that knows the TEXT fields of [storage version 3](has_storage_version_3).
+/// The client that knows the fields and functions of Milvus 3.
 const MILVUS_3_CLIENT: &str = "pymilvus==3.0.5";
 /// The most used Python client. Its generated protobuf code predates protobuf 4.
 const PYTHON_CLIENT_PACKAGES: [&str; 2] = ["etcd3==0.12.0", "protobuf==3.20.3"];
@@ -141,6 +141,12 @@ pub fn has_storage_version_3() -> bool {
     milvus_home().is_some() && std::env::var_os("EYRIE_MILVUS_STORAGE_VERSION").is_some_and(|value| value == "3")
 }
 
+/// Whether the Milvus in [`milvus_home`] is 3.0 or later, which has settings for TEXT fields.
+fn is_milvus_3() -> bool {
+    let settings = milvus_home().and_then(|home| std::fs::read_to_string(home.join("configs/milvus.yaml")).ok());
+    settings.is_some_and(|settings| settings.contains("inlineThreshold:"))
+}
+
 /// A Python with the client for the Milvus that tests run.
 pub fn milvus_python() -> Result<PathBuf> {
     if milvus_home().is_some() { newer_milvus_python() } else { Ok(milvus()?.join("bin/python")) }
@@ -148,7 +154,7 @@ pub fn milvus_python() -> Result<PathBuf> {
 
 /// A Python with a current client of Milvus.
 pub fn newer_milvus_python() -> Result<PathBuf> {
-    let client = if has_storage_version_3() { MILVUS_3_CLIENT } else { NEWER_MILVUS_CLIENT };
+    let client = if is_milvus_3() { MILVUS_3_CLIENT } else { NEWER_MILVUS_CLIENT };
     let name = client.replace("==", "-");
     let packages = [client, "setuptools<81"];
     Ok(once(Tier::Standard, &name, &packages, |dir| venv(dir, &packages))?.join("bin/python"))

@@ -18,7 +18,7 @@ LEFT_OUT = {
 }
 # Of the calls that only the client 3.0 has, these are left out.
 LEFT_OUT_OF_CLIENT_3 = {
-    *("add_collection_struct_field", "add_function_field", "drop_function_field"),
+    *("add_function_field", "drop_function_field"),
     *("add_file_resource", "remove_file_resource", "refresh_external_collection"),
     *("create_snapshot", "drop_snapshot", "restore_snapshot", "pin_snapshot_data", "unpin_snapshot_data"),
 }
@@ -37,7 +37,7 @@ LOCAL_METHODS = {
 
 def check_methods() -> None:
     changing = {name for name in dir(MilvusClient) if not name.startswith(("_", *READING_PREFIXES))} - LOCAL_METHODS
-    # Imports are only in `pymilvus.utility`, and only the client 3.0 drops a field.
-    changing |= {"do_bulk_insert", "drop_collection_field"}
+    # Imports are only in `pymilvus.utility`, and only the client 3.0 drops a field or adds an array of structs.
+    changing |= {"do_bulk_insert", "drop_collection_field", "add_collection_struct_field"}
     unknown = (changing - LEFT_OUT_OF_CLIENT_3) ^ (CALLS.keys() | LEFT_OUT.keys())
     assert not unknown, f"only the client or only this test has these calls: {unknown}"

@@ -5,7 +5,7 @@ from contextlib import nullcontext
 from .. import embedder
 from ..application import PROPERTIES, Application, NotNow
 from ..comparison import list_grants
-from ..fields import COMPOUNDS, SCALARS, VECTORS, draw_field
+from ..fields import COMPOUNDS, SCALARS, VECTORS, Field, draw_field
 from ..known_faults import REVIVES_DROPPED_FUNCTIONS_SINCE, STORES_ALTERED_PROPERTIES_SINCE
 from .deck import call
 
@@ -71,7 +71,7 @@ def rename_collection(app: Application) -> object:
 @call(STORES_ALTERED_PROPERTIES_SINCE, weight=2)
 def alter_collection_properties(app: Application) -> object:
     collection = app.choose_collection()
-    properties = dict([app.choose(PROPERTIES.items())])
+    properties = dict([app.choose(app.list_properties(collection))])
     if app.release >= (2, 6, 2) and not collection.is_dynamic and app.rng.random() < 0.4:
         properties = {"dynamicfield.enabled": True}
         collection.is_dynamic = True
@@ -107,8 +107,21 @@ def add_collection_field(app: Application) -> object:
 
 
 @call((3, 0))
+def add_collection_struct_field(app: Application) -> object:
+    collection = app.choose_collection(lambda one: sum(field.is_vector for field in one.fields) < 4 and not one.is_isolated)
+    field = Field(app.make_name("structs"), "STRUCT", {"nullable": True})
+    collection.fields.append(field)
+
+    options = field.describe()[1]
+    with app.release_meanwhile(collection):
+        arguments = field.name, options["struct_schema"], options["max_capacity"]
+        app.call(collection, "add_collection_struct_field", *arguments, nullable=True)
+        app.create_index(collection, field)
+    return f"{collection} {field}"
+
+
+@call((3, 0))
 def drop_collection_field(app: Application) -> object:
-    # Only then the test has the client 3.0.
     collection = app.choose_collection(lambda _: app.deployment.has_storage_version_3)
     droppable = (one for one in collection.fields if one.name.startswith(("added", "compound", "story")))
     field = app.choose(one for one in droppable if one.name not in collection.indexes)
