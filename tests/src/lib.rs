@@ -65,6 +65,7 @@ pub mod net;
 pub mod open_calls;
 pub mod place;
 pub mod recorded_milvus;
+pub mod retention_relay;
 pub mod revisions;
 pub mod rocksmq;
 pub mod runbook;

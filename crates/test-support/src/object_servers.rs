@@ -55,6 +55,15 @@ pub struct ObjectServer {
 }
 
 impl Product {
+    /// The beginning of the address of one of its buckets.
+    pub fn scheme(self) -> &'static str {
+        match self {
+            Self::Azurite => "az",
+            Self::FakeGcs => "gs",
+            Self::Minio | Self::SeaweedFs | Self::Rclone => "s3",
+        }
+    }
+
     fn arguments(self, port: u16) -> Result<String> {
         Ok(match self {
             Self::Minio => format!("server data --certs-dir certs --address 127.0.0.1:{port}"),
@@ -117,10 +126,11 @@ impl ObjectServer {
     pub fn settings_at(&self, address: SocketAddr, folder: &str) -> String {
         let dir = self.dir.display();
         let keys = format!(", access-key: !file {dir}/access-key, secret-key: !file {dir}/secret-key");
-        let (scheme, path, keys) = match self.product {
-            Product::Azurite => ("az", format!("/{ACCESS_KEY}"), keys),
-            Product::FakeGcs => ("gs", String::new(), String::new()),
-            Product::Minio | Product::SeaweedFs | Product::Rclone => ("s3", String::new(), keys),
+        let scheme = self.product.scheme();
+        let (path, keys) = match self.product {
+            Product::Azurite => (format!("/{ACCESS_KEY}"), keys),
+            Product::FakeGcs => (String::new(), String::new()),
+            Product::Minio | Product::SeaweedFs | Product::Rclone => (String::new(), keys),
         };
         format!("{{url: '{scheme}://{BUCKET}/{folder}', endpoint: 'http://{address}{path}'{keys}}}")
     }

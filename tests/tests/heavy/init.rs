@@ -2,74 +2,25 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::thread::JoinHandle;
-use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use eyrie_test_support::{assert_says, says};
 use eyrie_tests::binaries::Program;
-use eyrie_tests::milvus::{Milvus, Storage};
 use eyrie_tests::place::{Place, wait_until};
 use eyrie_tests::store::{Setup, Store, bounded};
-use rustix::process::{Pid, Signal, kill_process};
 
-const LIMIT: Duration = Duration::from_secs(240);
+use super::machine::{LIMIT, Machine};
+
 const INIT: &str = "init --from milvus/configs/milvus.yaml --archive archive";
 const READ: &str = "--config eyrie-backup/eyrie.yaml --identity eyrie-backup.key";
-
-/// The working directory of `init`. The agent that was started there is killed with it.
-struct Machine {
-    place: Place,
-    dir: tempfile::TempDir,
-}
-
-impl Machine {
-    /// Runs `eyrie backup`, which must end with `code`. Returns what it printed.
-    fn backup(&self, line: &str, code: i32) -> Result<String> {
-        let mut command = self.place.command(&Program::under_test()?.serve[0]);
-        command.arg("backup").args(line.split(' ')).current_dir(self.dir.path());
-        let output = bounded(command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()), LIMIT)?;
-        let printed = String::from_utf8([output.stdout, output.stderr].concat())?;
-        ensure!(output.status.code() == Some(code), "{line}: {}\n{printed}", output.status);
-        Ok(printed)
-    }
-
-    fn path(&self, name: &str) -> PathBuf {
-        self.dir.path().join(name)
-    }
-
-    /// The processes whose working directory is the agent's folder.
-    fn agents(&self) -> Vec<Pid> {
-        let is_agent =
-            |process: &Path| process.join("cwd").read_link().is_ok_and(|cwd| cwd == self.path("eyrie-backup"));
-        let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-        let agents = processes.filter(|process| is_agent(&process.path()));
-        agents.filter_map(|process| Pid::from_raw(process.file_name().to_str()?.parse().ok()?)).collect()
-    }
-
-    fn stop_agents(&self, signal: Signal) -> bool {
-        for agent in self.agents() {
-            let _ = kill_process(agent, signal);
-        }
-        wait_until(LIMIT, || self.agents().is_empty())
-    }
-}
-
-impl Drop for Machine {
-    fn drop(&mut self) {
-        self.stop_agents(Signal::KILL);
-    }
-}
 
 #[test]
 fn one_command_protects_a_real_milvus_with_an_embedded_etcd() -> Result<()> {
     let machine = Machine { place: Place::apart()?, dir: tempfile::tempdir()? };
-    let data = format!("ETCD_DATA_DIR={}", machine.path("milvus/etcd").display());
-    let variables = ["ETCD_USE_EMBED=true", data.as_str()];
-    let milvus =
-        Milvus::start_tuned(&machine.path("milvus"), &machine.place, "127.0.0.1:2379", Storage::Folder, &variables)?;
+    let milvus = machine.start_milvus()?;
     milvus.session("small", "birds")?;
 
     refuse_wrong_settings(&machine)?;
@@ -105,12 +56,12 @@ fn one_command_protects_a_real_milvus_with_an_embedded_etcd() -> Result<()> {
     assert_says!(machine.backup(INIT, 1)?, "files_are_lost");
     std::fs::rename(&away, &logs)?;
 
-    end_agent(&machine)?;
+    machine.end_agent()?;
     let refusal = machine.backup(INIT, 2)?;
     ensure!(refusal.contains("--continue-archive"), "{refusal}");
     assert_says!(machine.backup(&format!("{INIT} --continue-archive"), 0)?, "milvus_is_protected");
 
-    end_agent(&machine)?;
+    machine.end_agent()?;
     ensure!(!says!(printed, "archive_is_not_encrypted"), "{printed}");
     continue_clear_archive(&machine)?;
 
@@ -122,10 +73,7 @@ fn one_command_protects_a_real_milvus_with_an_embedded_etcd() -> Result<()> {
 #[test]
 fn a_pulsar_that_cannot_be_read_is_left_out_until_a_setting_is_stated() -> Result<()> {
     let machine = Machine { place: Place::apart()?, dir: tempfile::tempdir()? };
-    let data = format!("ETCD_DATA_DIR={}", machine.path("milvus/etcd").display());
-    let variables = ["ETCD_USE_EMBED=true", data.as_str()];
-    let milvus =
-        Milvus::start_tuned(&machine.path("milvus"), &machine.place, "127.0.0.1:2379", Storage::Folder, &variables)?;
+    let milvus = machine.start_milvus()?;
     milvus.session("small", "birds")?;
 
     let file = machine.path("milvus/configs/user.yaml");
@@ -149,7 +97,7 @@ fn the_agent_of_another_milvus_at_the_same_address_is_no_protection() -> Result<
 
     // The archive of the first Milvus is recent enough to pass `check` and the drill.
     assert_says!(first.backup(&init, 0)?, "milvus_is_protected");
-    end_agent(&first)?;
+    first.end_agent()?;
     assert_says!(second.backup(&init, 0)?, "milvus_is_protected");
     let printed = first.backup(&init, 1)?;
     ensure!(!says!(printed, "milvus_is_protected"), "{printed}");
@@ -164,8 +112,8 @@ fn the_agent_of_another_milvus_at_the_same_address_is_no_protection() -> Result<
     assert_says!(first.backup(&init, 1)?, "other_agent_responds");
 
     let status = place.get("http://127.0.0.1:9181/status").context("the agent does not respond")?;
-    end_agent(&first)?;
-    end_agent(&second)?;
+    first.end_agent()?;
+    second.end_agent()?;
     for is_restarted in [false, true] {
         let imitation = imitate_agent_that_exits(&first, status.replace("backup_id", "unknown"), is_restarted)?;
         let printed = first.backup(&init, 1)?;
@@ -268,21 +216,11 @@ fn continue_clear_archive(machine: &Machine) -> Result<()> {
         machine.backup("init --from milvus/configs/milvus.yaml --archive clear --replace --continue-archive", 0)?,
         "archive_is_not_encrypted"
     );
-    end_agent(machine)?;
+    machine.end_agent()?;
     let printed = machine.backup(&format!("{INIT} --replace --continue-archive"), 0)?;
     assert_says!(printed, "milvus_is_protected");
     ensure!(!says!(printed, "archive_is_not_encrypted"), "{printed}");
-    end_agent(machine)
-}
-
-fn end_agent(machine: &Machine) -> Result<()> {
-    let agent = *machine.agents().first().context("no agent runs")?;
-    ensure!(machine.stop_agents(Signal::TERM), "the agent does not end");
-
-    // until its parent has noticed that, it counts as the archive's writer, for a minute at most
-    let process = PathBuf::from(format!("/proc/{}", agent.as_raw_nonzero()));
-    wait_until(Duration::from_secs(70), || !process.exists());
-    Ok(())
+    machine.end_agent()
 }
 
 fn refuse_wrong_settings(machine: &Machine) -> Result<()> {
