@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 from pymilvus import Function, FunctionType, MilvusClient, MilvusException, connections
 
 from . import embedder
-from .deployment import ADDRESS, Deployment
+from .deployment import ADDRESS, EARLY_FLUSHES, Deployment
 from .fields import HNSW, MINHASH, STRUCT, Field, Index, Release
 from .host import TIMEOUT_SECS, log, retry
 from .known_faults import NO_JSON_STATISTICS, list_harmful_indexes, loads_statistics
@@ -69,6 +69,10 @@ class Application:
         # Only a running Milvus tells its release.
         if not loads_statistics(self.release, self.deployment) and NO_JSON_STATISTICS not in self.deployment.variables:
             self.deployment.variables.append(NO_JSON_STATISTICS)
+            self.restart_milvus(outlives_store=outlives_store)
+        # After a start, these builds forget the rows that a growing segment has in its manifest (docs/rows.md).
+        elif "3.0.0-" in version and self.deployment.has_storage_version_3 and EARLY_FLUSHES in self.deployment.variables:
+            self.deployment.variables.remove(EARLY_FLUSHES)
             self.restart_milvus(outlives_store=outlives_store)
 
     @property

@@ -24,8 +24,9 @@ SETTINGS = [
 ]
 # The longer half of the values of a TEXT field go to files of their own. A build without Vortex cannot write these.
 TEXT_SETTING = "DATANODE_TEXT_INLINETHRESHOLD=" + os.environ.get("DATANODE_TEXT_INLINETHRESHOLD", "256")
+EARLY_FLUSHES = "DATANODE_SEGMENT_SYNCPERIOD=5"
 DRAWN_SETTINGS = [
-    ["DATANODE_SEGMENT_SYNCPERIOD=5"],
+    [EARLY_FLUSHES],
     ["DATACOORD_GC_INTERVAL=10", "DATACOORD_GC_DROPTOLERANCE=60"],
 ]
 

@@ -9,6 +9,7 @@ use super::small_queue::SmallQueue;
 const GROWING: u64 = 2;
 const START_POSITION: u32 = 9;
 const IS_IMPORTING: u32 = 17;
+const DROPPED: u64 = 6;
 
 /// The output of `check` after a `take`.
 fn take_and_check(queue: &mut SmallQueue) -> Result<String> {
@@ -28,6 +29,27 @@ fn a_repeated_binlog_is_noticed_in_an_open_and_in_a_closed_segment() -> Result<(
         let checked = take_and_check(&mut queue)?;
         ensure!(checked.contains("recover --timeline 1 --at "), "{checked}");
         assert_says!(checked, "rows_stored_twice", "birds");
+    }
+    Ok(())
+}
+
+#[test]
+fn the_row_count_of_a_segment_with_a_manifest_must_not_fall() -> Result<()> {
+    for (state, rows, is_forgotten) in
+        [(GROWING, 27, true), (FLUSHED, 27, true), (FLUSHED, 713, false), (DROPPED, 0, false)]
+    {
+        let mut queue = SmallQueue::start("")?;
+        queue.take_ok()?;
+        for (state, rows) in [(GROWING, 686), (state, rows)] {
+            let segment = Message::default().number(1, 3).number(2, 1).number(3, 2).number(5, rows).number(6, state);
+            let segment = segment.bytes(32, r#"{"ver": 0, "base_path": "insert_log/1/2/3"}"#);
+            let totals = Message::default().number(5, 3);
+            queue.milvus.put(&[("datacoord-meta/s/1/2/3".into(), segment.bytes(38, totals.0).0)])?;
+        }
+
+        let checked = take_and_check(&mut queue)?;
+        ensure!(says!(checked, "rows_forgotten", 659, "birds") == is_forgotten, "{state}, {rows}: {checked}");
+        ensure!(!says!(checked, "flush_is_advised"), "{checked}");
     }
     Ok(())
 }

@@ -337,7 +337,9 @@ fn describe_faults(faults: &[SegmentFault]) -> String {
 }
 
 fn advise_on_faults(faults: &[SegmentFault], before: Option<(TimelineId, Option<Revision>)>) -> String {
-    let first = if faults.iter().all(|fault| fault.kind == SegmentFaultKind::Skipped) {
+    let may_be_mended =
+        |fault: &SegmentFault| fault.kind == SegmentFaultKind::Skipped && fault.forgotten_rows.is_none();
+    let first = if faults.iter().all(may_be_mended) {
         "Do not restart Milvus. Flush that collection, which can fix the problem. If the problem remains, stop Milvus's \
          clients"
     } else {

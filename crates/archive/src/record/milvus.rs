@@ -121,6 +121,9 @@ pub struct SegmentFault {
     /// The ID of the binlog that repeats another.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub binlog: Option<i64>,
+    /// With the kind `skipped`: Milvus has stored so many rows, but then removed them from the segment's count.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub forgotten_rows: Option<u64>,
     /// If this record ends an earlier one: the revision at which a later flush has stored the skipped insert.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mended_at: Option<Revision>,
@@ -151,6 +154,13 @@ impl SegmentFault {
 impl fmt::Display for SegmentFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { collection, segment, .. } = self;
+        if let Some(rows) = self.forgotten_rows {
+            return write!(
+                f,
+                "Milvus has forgotten {rows} stored rows of the collection {collection} (segment {segment}), and will not \
+                 serve them. Development builds before 3.0.1 do that after a start, so upgrade Milvus before you restore"
+            );
+        }
         match self.kind {
             SegmentFaultKind::Doubled => write!(
                 f,

@@ -66,6 +66,7 @@ impl Follower {
                     before: self.find_revision_before_skip(path, time).await,
                     skipped_ts: Some(time.0),
                     binlog: None,
+                    forgotten_rows: None,
                     mended_at: None,
                 };
                 self.send(RecordBody::SegmentFault(fault)).await.map_err(Failure::Fatal)?;

@@ -18,7 +18,7 @@ use eyrie_repository::config::Config;
 use eyrie_repository::source::Source;
 
 use super::run::Run;
-use super::segment_faults::describe_doubled;
+use super::segment_faults::{describe_doubled, describe_shrunk};
 use crate::limits::ROWS_CREATED_MAX;
 
 /// The collections at the newest received revision.
@@ -86,6 +86,8 @@ impl Collections {
             Event::Delete { .. } => None,
         });
         self.faults.extend(doubled.map(|found| describe_doubled(found, Some(changes.revision.before()))));
+        let shrunk = changes.events.iter().filter_map(|event| self.census.shrunk_by(event.key(), event.value()?));
+        self.faults.extend(shrunk.map(|found| describe_shrunk(found, changes.revision.before())));
 
         let mut deleted = Vec::new();
         for event in &changes.events {

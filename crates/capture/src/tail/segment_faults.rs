@@ -3,7 +3,7 @@
 use eyrie_archive::limits::COLLECTIONS_NAMED_MAX;
 use eyrie_archive::record::{Collection, SegmentFault, SegmentFaultKind};
 use eyrie_archive::{RecordBody, Revision};
-use eyrie_milvus::census::{Census, DoubledSegment};
+use eyrie_milvus::census::{Census, DoubledSegment, ShrunkSegment};
 use eyrie_milvus::ids::{CollectionId, HybridTs, SegmentId};
 use eyrie_repository::Result;
 use eyrie_repository::change::RevisionChanges;
@@ -20,6 +20,21 @@ pub(super) fn describe_doubled(doubled: DoubledSegment, before: Option<Revision>
         before,
         skipped_ts: None,
         binlog: Some(doubled.binlog.0),
+        forgotten_rows: None,
+        mended_at: None,
+    }
+}
+
+/// A segment that has lost rows, which it still had at the revision `before`.
+pub(super) fn describe_shrunk(shrunk: ShrunkSegment, before: Revision) -> SegmentFault {
+    SegmentFault {
+        kind: SegmentFaultKind::Skipped,
+        collection: Collection { id: shrunk.collection.0, name: None },
+        segment: shrunk.segment.0,
+        before: Some(before),
+        skipped_ts: None,
+        binlog: None,
+        forgotten_rows: Some(shrunk.rows),
         mended_at: None,
     }
 }

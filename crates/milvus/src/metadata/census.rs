@@ -23,6 +23,7 @@ use crate::ids::{CollectionId, DatabaseId, HybridTs, LogId, SegmentId, canonical
 use crate::metadata::broadcast::{Broadcast, BroadcastKind, collection_of_channel, split_task_key};
 use crate::metadata::catalog::DEFAULT_DATABASE;
 use crate::metadata::roots::{Part, Roots};
+use crate::metadata::segment::count_manifest_rows;
 use crate::metadata::value::{DROPPED_STATES, SegmentState, TOMBSTONE};
 use crate::proto;
 use crate::restore_names::{target_of_replaced, target_of_temporary};
@@ -76,6 +77,17 @@ pub struct DoubledSegment {
     pub binlog: LogId,
 }
 
+/// A segment whose key counts fewer rows than before. Milvus no longer serves them, although their files remain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ShrunkSegment {
+    /// Its collection.
+    pub collection: CollectionId,
+    /// Its ID.
+    pub segment: SegmentId,
+    /// The rows that the key has lost.
+    pub rows: u64,
+}
+
 /// Identifies the etcd key of a collection. A restored copy under another root path has the same ID.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct CollectionKey {
@@ -99,6 +111,8 @@ struct Instance {
     checkpoints: BTreeMap<String, HybridTs>,
     /// The channel of each growing or sealed segment.
     open_segments: BTreeMap<(CollectionId, SegmentId), String>,
+    /// The rows in the manifest of each growing or sealed segment that has any.
+    manifest_rows: BTreeMap<(CollectionId, SegmentId), i64>,
     /// For each segment that has one, the first binlog that begins at the same time as an earlier one.
     repeated_binlogs: BTreeMap<(CollectionId, SegmentId), LogId>,
     /// The collections whose drop has begun, by the ID of its task.
@@ -181,6 +195,18 @@ impl Census {
             collection,
             segment,
             binlog,
+        })
+    }
+
+    /// The segment that loses rows with this put. A manifest only gains rows while its segment is open.
+    pub fn shrunk_by(&self, key: &[u8], value: &[u8]) -> Option<ShrunkSegment> {
+        let (prefix, CensusKey::Segment(collection, segment)) = classify(key)? else { return None };
+        let before = *self.instances.get(prefix)?.manifest_rows.get(&(collection, segment))?;
+        let info = proto::SegmentInfo::decode(value).ok().filter(|info| info.state != SegmentState::DROPPED)?;
+        (info.num_of_rows < before).then(|| ShrunkSegment {
+            collection,
+            segment,
+            rows: before.abs_diff(info.num_of_rows),
         })
     }
 
@@ -344,8 +370,10 @@ impl Census {
                 } else {
                     instance.importing_segments.remove(&(collection, id));
                 }
-                let channel = segment.filter(is_open).map(|segment| segment.insert_channel);
-                set(&mut instance.open_segments, (collection, id), channel);
+                let open = segment.filter(is_open);
+                let rows = open.as_ref().map(count_manifest_rows).filter(|rows| *rows > 0);
+                set(&mut instance.manifest_rows, (collection, id), rows);
+                set(&mut instance.open_segments, (collection, id), open.map(|segment| segment.insert_channel));
             }
             CensusKey::FirstBinlogs(collection, id) => {
                 let repeated = value.and_then(find_repeated_binlog);
