@@ -128,7 +128,7 @@ impl LockGuard {
         self.renewal.abort_all();
         match self.delete().await {
             // This is no record, so the lock is stale at once.
-            Err(error) if error.kind == storage::ErrorKind::Locked => {
+            Err(error) if error.is_refusal() => {
                 self.bucket.update(&self.key, serde_json::json!({"released": self.writer.0}).to_string().into()).await
             }
             deleted => deleted,

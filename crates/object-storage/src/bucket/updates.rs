@@ -24,7 +24,7 @@ impl Bucket {
     #[boxed]
     pub async fn update(&self, key: &str, bytes: Bytes) -> Result<()> {
         let refusal = match self.replace(key, &bytes).await {
-            Err(error) if is_refusal(&error) => error,
+            Err(error) if error.is_refusal() => error,
             outcome => return outcome,
         };
         let versions = self.list_versions(key).await?;
@@ -113,8 +113,11 @@ fn split(key: &str) -> (&str, u64) {
     successor.and_then(|(name, number)| Some((name, number.parse().ok()?))).unwrap_or((key, 0))
 }
 
-fn is_refusal(error: &Error) -> bool {
-    matches!(error.kind, ErrorKind::Locked | ErrorKind::Denied)
+impl Error {
+    /// Whether a bucket that keeps its objects may have answered so: by a lock, or by a role that can only create.
+    pub fn is_refusal(&self) -> bool {
+        matches!(self.kind, ErrorKind::Locked | ErrorKind::Denied)
+    }
 }
 
 #[cfg(test)]

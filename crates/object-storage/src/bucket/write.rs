@@ -157,7 +157,7 @@ impl Bucket {
             let outcome = self.probe(&name).await;
             let key = Key::own(&self.prefix, &name);
             match self.attempts(Action::Delete, &name, || self.shared.body.delete(&key)).await {
-                Err(error) if error.kind != ErrorKind::Locked => Err(error),
+                Err(error) if !error.is_refusal() => Err(error),
                 _ => outcome,
             }
         };

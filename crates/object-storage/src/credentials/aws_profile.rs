@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
-use ini::Ini;
+use ini::{Ini, ParseOption};
 use reqsign_aws_v4::{
     AssumeRoleCredentialProvider, AssumeRoleWithWebIdentityCredentialProvider, Credential, ProcessCredentialProvider,
     RequestSigner, SSOCredentialProvider, StaticCredentialProvider,
@@ -50,7 +50,8 @@ impl<'a> Profiles<'a> {
             let Some(path) = context.expand_home_dir(&path) else { continue };
             // AWS's tools skip a file that cannot be read, such as one in the home folder of another user
             let Ok(bytes) = tokio::fs::read(&path).await else { continue };
-            let file = Ini::load_from_str(&String::from_utf8_lossy(&bytes))
+            let as_written = ParseOption { enabled_quote: false, enabled_escape: false, ..ParseOption::default() };
+            let file = Ini::load_from_str_opt(&String::from_utf8_lossy(&bytes), as_written)
                 .map_err(|error| refuse(format!("{path} cannot be parsed, at line {}", error.line)))?;
 
             for (section, settings) in file.iter().filter_map(|(section, settings)| Some((section?, settings))) {

@@ -180,7 +180,6 @@ async fn respond(State(services): State<Arc<Mutex<Services>>>, request: Request)
             "<EnumerationResults><Blobs/><NextMarker/></EnumerationResults>".into_response()
         }
         "GET" if path.ends_with("/o") => "{}".into_response(),
-        "HEAD" if path.trim_matches('/') == "nests" => StatusCode::OK.into_response(),
         "GET" | "HEAD" => StatusCode::NOT_FOUND.into_response(),
         "POST" => json!({"name": "a", "size": "1", "updated": FOREVER}).to_string().into_response(),
         _ => (StatusCode::CREATED, [("etag", "\"1\"")]).into_response(),
@@ -218,6 +217,7 @@ async fn make(call: Call, bucket: &Bucket) -> Result<()> {
 
 #[tokio::test]
 async fn a_transient_failure_of_the_store_or_of_its_token_service_is_repeated() {
+    let mut failures = Vec::new();
     for cloud in CLOUDS {
         for call in CALLS {
             for status in TRANSIENT_STATUSES {
@@ -226,12 +226,14 @@ async fn a_transient_failure_of_the_store_or_of_its_token_service_is_repeated() 
                 mock.services.lock().store_failures = vec![status];
                 let outcome = make(call, &mock.open(cloud)).await;
 
-                assert!(outcome.is_ok(), "{cloud:?}, {call:?}, {status}: {outcome:?}");
-                let services = mock.services.lock();
-                assert!(services.logins.len() >= 2 && services.logins.iter().all(|login| login.contains("token1")));
+                let logins = mock.services.lock().logins.clone();
+                if outcome.is_err() || logins.len() < 2 || !logins.iter().all(|login| login.contains("token1")) {
+                    failures.push(format!("{cloud:?}, {call:?}, {status}: {outcome:?} after {logins:?}"));
+                }
             }
         }
     }
+    assert!(failures.is_empty(), "{failures:#?}");
 }
 
 #[tokio::test]
@@ -337,6 +339,7 @@ async fn each_kind_of_aws_profile_gives_its_identity_or_an_error() {
              [profile program]\ncredential_process = cat \"{printed}\"\n[profile broken]\ncredential_process = cat /missing\n\
              [profile session]\n{sign_on} = work\n[profile ended]\n{sign_on} = old\n\
              [sso-session work]\nsso_region = eu-west-1\n[sso-session old]\nsso_region = eu-west-1\n\
+             [profile windows]\ncredential_process = C:\\xtools\\p.exe\n\
              [profile circle]\n{role}\nsource_profile = circle\n[profile code]\n{role}\nmfa_serial = 1\n"
         ),
     );

@@ -158,7 +158,11 @@ pub(super) async fn stat_version(
         Err(Failure::Refused(refusal)) if refusal.status == 404 => return Ok(None),
         // Only the response to a GET contains the reason.
         Err(Failure::Refused(refusal)) if refusal.code.is_empty() && refusal.status < 500 => {
-            client.send(&Call { method: Method::GET, headers: vec![("range", "bytes=0-0".into())], ..call }).await?
+            match client.send(&Call { method: Method::GET, headers: vec![("range", "bytes=0-0".into())], ..call }).await
+            {
+                Err(Failure::Refused(reason)) if reason.status == 404 => return Ok(None),
+                response => response?,
+            }
         }
         // The same tells a store that throttles from one that is down.
         Err(Failure::Refused(refusal)) if refusal.code.is_empty() && refusal.status == 503 => {
