@@ -155,7 +155,8 @@ async fn check(
 ) -> Result<Searched, AgentError> {
     let mut searched = search::load_and_search(milvus, name).await?;
     let rows = searched.rows;
-    let possible = GivenRows { live, ..count_given_rows(expected, replayed) }.bound(searched.counting());
+    // Without the live rows, an empty collection must not pass because one delete might have removed every row.
+    let possible = GivenRows { live, ..count_given_rows(expected, replayed) }.estimate(searched.counting());
     if !possible.contains(&rows) {
         let source = if replayed.inserts > 0 { "metadata and the row log have" } else { "metadata has" };
         let (least, most) = possible.into_inner();

@@ -41,6 +41,9 @@ pub(super) struct Expected {
     /// Whether Milvus may have further deletes in its queue.
     pub(super) lacks_deletes: bool,
     is_loaded: bool,
+    is_partly_loaded: bool,
+    /// Whether the archive was asked for the live rows, so that no better bound can be had.
+    pub(super) was_counted: bool,
     replayed: Replayed,
 }
 
@@ -66,6 +69,8 @@ impl Expected {
                     given: count_given_rows(collection, &replayed),
                     lacks_deletes: false,
                     is_loaded: collection.loaded && !collection.is_partly_loaded,
+                    is_partly_loaded: collection.is_partly_loaded,
+                    was_counted: false,
                     replayed,
                 });
             }
@@ -76,7 +81,14 @@ impl Expected {
     /// More rows are no fault: clients write as soon as Milvus runs.
     async fn check(&self, milvus: &Milvus) -> Result<Searched, AgentError> {
         let mut searched = search::count_and_search(milvus, &self.name, self.is_loaded).await?;
-        let least = *self.given.bound(self.counting(&searched)).start();
+        if self.is_partly_loaded {
+            searched
+                .not_done
+                .push("the query and the search were not done, because only some partitions are loaded".into());
+        }
+        let counting = self.counting(&searched);
+        let possible = if self.was_counted { self.given.estimate(counting) } else { self.given.bound(counting) };
+        let least = *possible.start();
         if searched.rows < least {
             return Err(describe_shortfall(searched.rows, least));
         }
@@ -84,10 +96,9 @@ impl Expected {
         Ok(searched)
     }
 
-    /// The fault of a count that is right only if rows had the same key. Only the live rows in the archive can tell.
-    pub(super) fn find_doubt(&self, searched: &Searched) -> Option<AgentError> {
-        let least = *self.given.estimate(self.counting(searched)).start();
-        (searched.rows < least).then(|| describe_shortfall(searched.rows, least))
+    /// Whether a count is right only if rows had the same key. Only the live rows in the archive can tell.
+    pub(super) fn is_in_doubt(&self, searched: &Searched) -> bool {
+        searched.rows < *self.given.estimate(self.counting(searched)).start()
     }
 
     fn counting(&self, searched: &Searched) -> Counting {

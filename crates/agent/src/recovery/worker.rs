@@ -232,21 +232,21 @@ impl Worker {
         let Some((point, plan)) = restored else { return Ok(results) };
         let mut live_rows = None;
         for (collection, result) in collections.iter_mut().zip(&mut results) {
-            let Some(doubt) = result.as_ref().ok().and_then(|searched| collection.find_doubt(searched)) else {
+            if !result.as_ref().is_ok_and(|searched| collection.is_in_doubt(searched)) {
                 continue;
-            };
+            }
             if live_rows.is_none() {
                 self.reporter.step("counting the rows in the archive");
-                live_rows = Some(self.point(point)?.count_live_rows(plan).await?);
+                let counted = self.point(point)?.count_live_rows(plan).await;
+                let warn = |error: &Error| {
+                    self.reporter.warn(format!("cannot count the rows in the archive: {}", error.what()))
+                };
+                live_rows = Some(counted.inspect_err(warn).unwrap_or_default());
             }
             collection.given.live = live_rows.as_ref().and_then(|rows| rows.get(&CollectionId(collection.id)).copied());
-            *result = match collection.given.live {
-                Some(_) => {
-                    let one = std::slice::from_ref(collection);
-                    check_collections(&self.config, one, self.timeout(), &self.reporter).await?.remove(0)
-                }
-                None => Err(doubt),
-            };
+            collection.was_counted = true;
+            let one = std::slice::from_ref(collection);
+            *result = check_collections(&self.config, one, self.timeout(), &self.reporter).await?.remove(0);
         }
         Ok(results)
     }

@@ -15,7 +15,7 @@ use crate::metadata::references::UnparsedKey;
 use crate::metadata::roots::Roots;
 use crate::metadata::segment::SegmentTable;
 use crate::metadata::snapshot_jobs::SnapshotJobs;
-use crate::metadata::value::{SNAPSHOT_COMMITTED, Value};
+use crate::metadata::value::{DROPPED_STATES, SNAPSHOT_COMMITTED, Value};
 use crate::proto;
 
 /// The ID of the default database, which may have no key.
@@ -89,6 +89,9 @@ pub struct Collection {
     /// The partitions that are loaded.
     #[serde(skip)]
     pub loaded_partitions: BTreeSet<PartitionId>,
+    /// The partitions that are being dropped. Their keys stay for hours.
+    #[serde(skip)]
+    pub dropped_partitions: BTreeSet<PartitionId>,
     /// Whether a field has a type whose values this crate cannot read.
     #[serde(skip)]
     pub has_unknown_type: bool,
@@ -137,6 +140,14 @@ pub struct Index {
     pub name: String,
     /// The index type, as set by the user.
     pub kind: String,
+}
+
+impl Collection {
+    /// Whether some of its existing partitions are loaded, but not all.
+    pub(crate) fn is_partly_loaded(&self) -> bool {
+        let mut existing = self.partitions.keys().filter(|id| !self.dropped_partitions.contains(id));
+        !self.loaded_partitions.is_empty() && existing.any(|id| !self.loaded_partitions.contains(id))
+    }
 }
 
 impl Catalog {
@@ -220,7 +231,9 @@ impl Catalog {
             }
             (Key::Collection(database, id), Value::Collection(info)) => self.take_collection(database, id, info),
             (Key::Partition(collection, id), Value::Partition(partition)) => {
-                self.collection(collection).partitions.insert(id, partition.partition_name);
+                let collection = self.collection(collection);
+                collection.dropped_partitions.extend(DROPPED_STATES.contains(&partition.state).then_some(id));
+                collection.partitions.insert(id, partition.partition_name);
             }
             (Key::Field(collection, id), Value::Field(field)) => {
                 let collection = self.collection(collection);
@@ -307,4 +320,26 @@ pub(crate) fn is_import_task_open(state: i32) -> bool {
     const FAILED: i32 = 3;
     const COMPLETED: i32 = 4;
     !matches!(state, FAILED | COMPLETED)
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+
+    use super::*;
+
+    #[test]
+    fn a_dropped_partition_does_not_make_a_collection_partly_loaded() {
+        for (state, is_partly_loaded) in [(0, true), (DROPPED_STATES[0], false)] {
+            let partition = |state| proto::PartitionInfo { state, ..Default::default() }.encode_to_vec();
+            let pairs = [
+                ("root-coord/partitions/1/2", partition(0)),
+                ("root-coord/partitions/1/3", partition(state)),
+                ("querycoord-partition-loadinfo/1/2", Vec::new()),
+            ];
+            let pairs = pairs.map(|(key, value)| (format!("by-dev/meta/{key}").into_bytes(), value));
+            let catalog = Catalog::read(&Roots::new("by-dev"), pairs);
+            assert_eq!(catalog.collections[&CollectionId(1)].is_partly_loaded(), is_partly_loaded);
+        }
+    }
 }

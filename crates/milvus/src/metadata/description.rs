@@ -239,8 +239,7 @@ impl CollectionDescription {
             fields: collection.fields.keys().filter(|id| id.0 >= FIELD_FIRST).count(),
             indexes: collection.indexes.values().map(|index| (index.name.clone(), index.kind.clone())).collect(),
             loaded: collection.loaded,
-            is_partly_loaded: !collection.loaded_partitions.is_empty()
-                && collection.partitions.keys().any(|id| !collection.loaded_partitions.contains(id)),
+            is_partly_loaded: collection.is_partly_loaded(),
             segments: counts,
             rows,
             deletes,

@@ -57,6 +57,10 @@ impl Run<'_> {
         let counted = self.milvus.count_loaded(&item.target, &partitions).await;
         let found = unless_invalid("the count by a query", counted, &mut not_done)?.flatten().unwrap_or(imported);
         not_done.iter().for_each(|check| self.reporter.warn(format!("{}: {check}", item.target)));
+        if !not_done.is_empty() {
+            // a collection that this one replaces must stay
+            journal.change(|head| head.is_bounded = true).await?;
+        }
         if found == imported {
             return Ok(0);
         }

@@ -459,12 +459,11 @@ impl Replay {
             Key::Segment(path) => {
                 let info = proto::SegmentInfo::decode(value).unwrap_or_default();
                 self.folders.add(*path, &info.manifest_path);
-                if let (rows @ 1.., Some(totals)) = (count_manifest_rows(&info), info.stats) {
+                if let rows @ 1.. = count_manifest_rows(&info) {
                     self.stored_rows.entry(*path).or_insert(rows.unsigned_abs());
-                    self.add_log_ends(
-                        [totals.timestamp_to, totals.delta_timestamp_to].into_iter().filter(|end| *end > 0),
-                    );
                 }
+                let ends = info.stats.into_iter().flat_map(|totals| [totals.timestamp_to, totals.delta_timestamp_to]);
+                self.add_log_ends(ends.filter(|end| *end > 0));
                 let (level, is_live) = (SegmentLevel::from_number(info.level), info.state != SegmentState::DROPPED);
                 if let Some(start) = info.start_position.filter(|_| is_live) {
                     self.starts.insert(*path, (info.insert_channel.clone(), HybridTs(start.timestamp)));

@@ -94,9 +94,9 @@ fn is_chunk(properties: &Properties) -> bool {
     CHUNK_MARKS.iter().any(|mark| properties.contains_key(*mark))
 }
 
-/// The rows of the whole insert, if a message is a chunk of one.
+/// The rows of the whole insert, if a message is the first chunk of one.
 pub fn read_split_insert(properties: &Properties) -> Option<Rows> {
-    if !is_chunk(properties) || properties.get(TYPE)?.parse() != Ok(INSERT) {
+    if properties.get(CHUNK_MARKS[0])? != "0" || properties.get(TYPE)?.parse() != Ok(INSERT) {
         return None;
     }
     read_insert(&STANDARD.decode(properties.get(HEADER)?).ok()?)
@@ -188,7 +188,7 @@ mod tests {
             let chunk = LogMessage::decode(&properties, b"part");
             assert_eq!(
                 (chunk.body, chunk.time, read_split_insert(&properties)),
-                (Body::Unknown, HybridTs(5), Some(rows))
+                (Body::Unknown, HybridTs(5), (number == "0").then_some(rows))
             );
             assert!(!transactions.is_resent(&chunk));
         }
