@@ -144,12 +144,8 @@ impl ReleaseFault {
 
     /// Whether a release is later than the last one that was examined, which has the fault.
     fn is_unexamined(self, version: Version) -> bool {
-        match self {
-            Self::MissesLocalStatistics => version >= (3, 0, 1),
-            // Pull request 50201 follows 2.6.23, but no release with it was seen.
-            Self::HasEarlyWoodpecker => ((2, 6, 24)..(2, 7, 0)).contains(&version),
-            _ => false,
-        }
+        // Pull request 50201 follows 2.6.23, but no release with it was seen.
+        self == Self::HasEarlyWoodpecker && ((2, 6, 24)..(2, 7, 0)).contains(&version)
     }
 
     /// By Milvus's source. The comments name the commits with the fixes.
@@ -164,8 +160,7 @@ impl ReleaseFault {
             // 48fff9c24f. Late releases of 2.3 were not examined.
             Self::MergesNewReaders => &[(2, 3, 0)..(2, 4, 6)],
             // Pull request 53530
-            Self::NestsLocalFiles => &[(3, 0, 0)..(3, 0, 2)],
-            Self::MissesLocalStatistics => &[(3, 0, 0)..(3, 0, 1)],
+            Self::NestsLocalFiles | Self::MissesLocalStatistics => &[(3, 0, 0)..(3, 0, 2)],
             Self::HasEarlyWoodpecker => &[(2, 6, 0)..(2, 6, 24)],
         }
     }
@@ -213,8 +208,11 @@ mod tests {
 
     #[test]
     fn a_later_release_is_unknown_unless_a_fix_was_seen() {
-        for version in ["3.0.5", "3.1.0", "3.0.0-beta", "master-20260807-954c4e7"] {
-            let fault = ReleaseFault::MissesLocalStatistics;
+        for (fault, version) in [
+            (ReleaseFault::HasEarlyWoodpecker, "2.6.30"),
+            (ReleaseFault::MissesLocalStatistics, "3.0.0-beta"),
+            (ReleaseFault::MissesLocalStatistics, "master-20260807-954c4e7"),
+        ] {
             assert!(fault.may_affect_version(version) && !fault.affects_version(version), "{version}");
         }
         assert_eq!(detect_layout(&["3.1.0"]).generation, crate::Generation::V3_0);

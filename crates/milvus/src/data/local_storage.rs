@@ -22,10 +22,11 @@ pub const DEFAULT_SUBFOLDER: &str = "var/lib/milvus/data/";
 /// The releases that move nested files leave this file in `localStorage.path`.
 pub const MIGRATION_LOCK: &str = ".milvus-local-layout.lock";
 /// [`ReleaseFault::MissesLocalStatistics`] in words.
-pub const STATISTICS_FAULT: &str = "Milvus 3.0.0 cannot load text indexes and JSON statistics from local storage";
+pub const STATISTICS_FAULT: &str =
+    "Milvus 3.0.0 and 3.0.1 cannot load text indexes and JSON statistics from local storage";
 /// What its user can do.
-pub const STATISTICS_REMEDY: &str =
-    "To prevent that, set `common.enabledJSONShredding: false` in Milvus, and do not use text match (docs/support.md)";
+pub const STATISTICS_REMEDY: &str = "To prevent that, use Milvus 3.0.2 or later, or set `common.enabledJSONShredding: false` \
+     in Milvus and do not use text match (docs/support.md)";
 
 /// The folders of the files that may be nested.
 const NESTED_FOLDERS: [&str; 5] = ["insert_log", "text_log", "json_stats", "index_files", "index_v1"];

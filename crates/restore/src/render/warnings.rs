@@ -154,7 +154,7 @@ fn describe_missing_indexes(collections: &[String], is_rebuilt: bool) -> String 
 fn describe_unloadable_statistics(collections: &[String]) -> String {
     format!(
         "{}. These files of {} are therefore not restored. No row is lost. Milvus rebuilds the files, and then \
-         cannot load these collections after its next restart. {}",
+         cannot load these collections, at the latest after its next restart. {}",
         local_storage::STATISTICS_FAULT,
         list_names(collections),
         local_storage::STATISTICS_REMEDY

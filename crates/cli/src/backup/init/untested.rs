@@ -42,7 +42,8 @@ fn read_release(roots: &Roots, pairs: &[Pair]) -> String {
 }
 
 fn warn_of_statistics(release: &str, is_local: bool) -> Option<String> {
-    let is_affected = is_local && ReleaseFault::MissesLocalStatistics.affects_version(release);
+    let is_affected =
+        is_local && release.starts_with('3') && ReleaseFault::MissesLocalStatistics.may_affect_version(release);
     is_affected.then(|| {
         format!("{STATISTICS_FAULT}, so a collection with them fails after any restart of Milvus. {STATISTICS_REMEDY}")
     })
@@ -93,8 +94,10 @@ mod tests {
 
     #[test]
     fn only_local_storage_on_the_faulty_release_gets_a_warning_of_statistics() {
-        assert!(warn_of_statistics("3.0.0", true).unwrap().contains("common.enabledJSONShredding: false"));
-        for (release, is_local) in [("3.0.0", false), ("2.6.20", true), ("", true)] {
+        for release in ["3.0.0", "3.0.0-beta"] {
+            assert!(warn_of_statistics(release, true).unwrap().contains("common.enabledJSONShredding: false"));
+        }
+        for (release, is_local) in [("3.0.0", false), ("2.6.20", true), ("3.0.2", true), ("", true)] {
             assert_eq!(warn_of_statistics(release, is_local), None, "{release}");
         }
     }
