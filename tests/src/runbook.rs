@@ -62,6 +62,8 @@ impl Runbook {
         let output = output.trim().replace(&machine.path("").display().to_string(), "/var/lib/");
         let shown = self.block(after)?;
         let varying = Regex::new(concat!(
+            // the rows end before the keys only if the last backup has taken long enough
+            r"\n  inserts and deletes after \S+ the restored rows end at that time|",
             // the headline has its second time only if that is in another second
             r"(, with its inserts and deletes up to )?\d{4}-\d\d-\d\d [\d:]+ UTC|",
             r"\d{4}-\d\d-\d\dT[\d:.]+Z|\d{10,}|settings-\w+|revision \d+|[\d.]+ (s|seconds?|ms|[KM]?i?B)\b",

@@ -78,6 +78,29 @@ fn milvus_3_0_0_with_storage_version_3_is_archived_and_restored() -> Result<()> 
 }
 
 #[test]
+fn a_milvus_whose_manifests_have_no_keys_of_logs_is_archived_and_restored() -> Result<()> {
+    archive_and_restore("master-manifests-rocksmq")
+}
+
+#[test]
+fn the_woodpecker_of_a_later_2_6_is_refused_for_an_earlier_2_6() -> Result<()> {
+    let scene = Scene::unpack(NESTED_RECORDING, true)?;
+    scene.put_revisions("before")?;
+    scene.put_revisions("from")?;
+    scene.machine.run("etcdctl del --prefix by-dev/meta/session/ && etcdctl put by-dev/meta/session/version 2.6.26")?;
+    scene.machine.run("cd milvus/objects && cp -r tmp/.tmp*/milvus/objects/* . && rm -r tmp")?;
+    scene.backup("take")?;
+
+    let restore = "eyrie restore --config eyrie.yaml --data-dir new --to-bucket ./objects --dry-run --for-milvus";
+    let (is_ok, said) = scene.machine.try_run(&format!("{restore} 2.6.15"))?;
+    ensure!(!is_ok, "{said}");
+    assert_says!(said, "woodpecker_is_later", "2.6.15", "2.6.26");
+    let (_, said) = scene.machine.try_run(&format!("{restore} 2.6.26"))?;
+    ensure!(!says!(said, "woodpecker_is_later", "2.6.26", "2.6.26"), "{said}");
+    Ok(())
+}
+
+#[test]
 fn a_snapshot_of_milvus_and_its_long_texts_move_to_another_root() -> Result<()> {
     let mut scene = Scene::unpack("3.0.0-manifests-rocksmq", true)?;
     scene.put_revisions("before")?;
