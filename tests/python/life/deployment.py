@@ -63,7 +63,8 @@ class Deployment:
         queue = QUEUES[(seed - 1) % len(QUEUES)]
         if queue.startswith("woodpecker") and not self.facts["has_woodpecker"]:
             return "rocksmq"
-        if queue == "woodpecker-local" and self.has_storage_version_3:
+        # Since 3.0, a cluster refuses a local Woodpecker.
+        if queue == "woodpecker-local" and (self.has_storage_version_3 or self.facts["is_cluster"]):
             return "woodpecker"
         return "woodpecker" if queue == "rocksmq" and self.facts["is_cluster"] else queue
 
