@@ -42,8 +42,8 @@ pub(super) struct Expected {
     pub(super) lacks_deletes: bool,
     is_loaded: bool,
     is_partly_loaded: bool,
-    /// Whether the archive was asked for the live rows, so that no better bound can be had.
-    pub(super) was_counted: bool,
+    /// Whether a doubtful count is checked again, with the live rows in the archive. Only then may it pass for now.
+    pub(super) has_second_check: bool,
     replayed: Replayed,
 }
 
@@ -70,7 +70,7 @@ impl Expected {
                     lacks_deletes: false,
                     is_loaded: collection.loaded && !collection.is_partly_loaded,
                     is_partly_loaded: collection.is_partly_loaded,
-                    was_counted: false,
+                    has_second_check: false,
                     replayed,
                 });
             }
@@ -87,7 +87,7 @@ impl Expected {
                 .push("the query and the search were not done, because only some partitions are loaded".into());
         }
         let counting = self.counting(&searched);
-        let possible = if self.was_counted { self.given.estimate(counting) } else { self.given.bound(counting) };
+        let possible = if self.has_second_check { self.given.bound(counting) } else { self.given.estimate(counting) };
         let least = *possible.start();
         if searched.rows < least {
             return Err(describe_shortfall(searched.rows, least));

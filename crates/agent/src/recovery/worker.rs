@@ -228,6 +228,9 @@ impl Worker {
         collections: &mut [Expected],
         restored: Option<(&StoredPointChoice, &RestorePlan)>,
     ) -> Result<Vec<Result<Searched, AgentError>>, AgentError> {
+        for collection in &mut *collections {
+            collection.has_second_check = restored.is_some();
+        }
         let mut results = check_collections(&self.config, collections, self.timeout(), &self.reporter).await?;
         let Some((point, plan)) = restored else { return Ok(results) };
         let mut live_rows = None;
@@ -244,7 +247,7 @@ impl Worker {
                 live_rows = Some(counted.inspect_err(warn).unwrap_or_default());
             }
             collection.given.live = live_rows.as_ref().and_then(|rows| rows.get(&CollectionId(collection.id)).copied());
-            collection.was_counted = true;
+            collection.has_second_check = false;
             let one = std::slice::from_ref(collection);
             *result = check_collections(&self.config, one, self.timeout(), &self.reporter).await?.remove(0);
         }
