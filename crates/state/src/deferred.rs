@@ -2,7 +2,7 @@
 
 use crate::command::Range;
 use crate::ids::Position;
-use crate::range::{Chosen, RangePlan};
+use crate::range::{RangePlan, choose};
 use crate::response::{Applied, CommandResponse, OpOutput, RangeOutput};
 use crate::state::State;
 use crate::tables::{TableFault, Tables};
@@ -18,9 +18,7 @@ impl<T: Tables> State<T> {
     /// Prepares the read of a range that [`State::apply_deferring`] has returned. Later commands may have been applied
     /// since, but no step of a compaction.
     pub fn plan_deferred(&self, DeferredRange { range, before }: &DeferredRange) -> RangePlan<T::Records> {
-        let mut chosen = Chosen::NOTHING;
-        chosen.extend(range, self.index.range(&range.keys).filter_map(|(_, history)| history.before(*before)));
-        self.plan_chosen(range, chosen)
+        self.plan_chosen(range, choose(&self.index, range, *before))
     }
 }
 

@@ -57,6 +57,10 @@ impl Position {
     pub const fn start_of(revision: Revision) -> Self {
         Self { main: revision.0, sub: 0 }
     }
+    /// The position after all changes of a revision.
+    pub const fn after(revision: Revision) -> Self {
+        Self { main: revision.0.saturating_add(1), sub: 0 }
+    }
     /// The revision of this position.
     pub const fn revision(self) -> Revision {
         Revision(self.main)

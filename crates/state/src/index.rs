@@ -2,15 +2,15 @@
 //!
 //! Values are stored in the tables. A key that was put once takes about 30 bytes and what distinguishes it from its neighbours.
 //! ```text
-//! first key ──► leaf: up to 32 keys ──► Once  (position, lease slot)
+//! tree      ──► leaf: up to 32 keys ──► Once  (position, lease slot)
 //!                                    └─► Many  [ position, position, tombstone … ]  + create, version, lease slot of the newest
 //! ```
 //! The index does not depend on values or leases.
 
-use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use crate::command::KeyRange;
+use crate::ids::Position;
 
 mod bulk;
 mod collected;
@@ -18,55 +18,51 @@ mod history;
 mod leaf;
 #[cfg(test)]
 mod model_tests;
+mod tree;
 
 pub(crate) use bulk::IndexBuilder;
 pub(crate) use collected::RecordMeta;
 pub(crate) use history::{History, LeaseSlot, Live, Mark};
+use leaf::KEYS_MAX;
 pub(crate) use leaf::Key;
 pub(crate) use leaf::common_len;
-use leaf::{KEYS_MAX, Leaf};
-
-/// The lowest key that a leaf may have. A short one lies in the tree itself, which saves a cache miss per comparison.
-type LeafBound = smallvec::SmallVec<[u8; 24]>;
+use tree::{LeafBound, LeafTree, Stretch, Tally};
 
 /// All keys with their histories, in key order.
 #[derive(Debug, Default)]
 pub(crate) struct KeyIndex {
-    /// Each leaf has the keys from its own bound to that of the next leaf. The first bound is empty.
-    leaves: BTreeMap<LeafBound, Leaf>,
-    /// Number of keys whose newest change is not a tombstone.
-    live: usize,
+    leaves: LeafTree,
 }
 
 impl KeyIndex {
+    /// Number of keys whose newest change is not a tombstone.
     pub(crate) fn live_count(&self) -> usize {
-        self.live
+        self.leaves.tally().live
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<&History> {
-        let (_, leaf) = self.leaf(key)?;
+        let (_, leaf, _) = self.leaves.find(Bound::Included(key));
         leaf.find(key).ok().map(|at| leaf.history(at))
     }
 
     /// Records a put. Returns the key's previous state, if it was live, and its new one.
     pub(crate) fn put(&mut self, key: &[u8], at: Mark, lease: LeaseSlot) -> (Option<Live>, Live) {
-        let before = match self.leaf_mut(key) {
-            None => {
-                self.leaves
-                    .insert(LeafBound::new(), Leaf::of(b"", std::iter::once(key), vec![History::once(at, lease)]));
-                None
+        let (before, next) = self.leaves.update(key, |leaf, tally| {
+            let (before, next) = match leaf.find(key) {
+                Ok(place) => (leaf.history_mut(place).put(at, lease), None),
+                Err(place) => (None, leaf.insert(place, key, History::once(at, lease))),
+            };
+            if next.is_some() {
+                *tally = leaf.tally();
+            } else if before.is_none() {
+                *tally = Tally { live: tally.live + 1, settled_at: at.main };
             }
-            Some(leaf) => match leaf.find(key) {
-                Ok(place) => leaf.history_mut(place).put(at, lease),
-                Err(place) => {
-                    if let Some(next) = leaf.insert(place, key, History::once(at, lease)) {
-                        self.leaves.insert(next.key(0).to_vec().into(), next);
-                    }
-                    None
-                }
-            },
-        };
-        self.live += usize::from(before.is_none());
+            (before, next)
+        });
+        if let Some(next) = next {
+            self.leaves.insert(next);
+        }
+
         let after = match before {
             Some(live) => Live { at: at.position(), create: live.create, version: live.version + 1, lease },
             None => Live { at: at.position(), create: at.main, version: 1, lease },
@@ -77,42 +73,48 @@ impl KeyIndex {
     /// Records a delete and returns the key's previous state. If the key is not live, returns `None` and records
     /// nothing.
     pub(crate) fn delete(&mut self, key: &[u8], at: Mark) -> Option<Live> {
-        let leaf = self.leaf_mut(key)?;
-        let place = leaf.find(key).ok()?;
-        let before = leaf.history_mut(place).delete(at)?;
-        self.live -= 1;
-        Some(before)
+        self.leaves.update(key, |leaf, tally| {
+            let place = leaf.find(key).ok()?;
+            let before = leaf.history_mut(place).delete(at)?;
+            *tally = Tally { live: tally.live - 1, settled_at: at.main };
+            Some(before)
+        })
     }
 
     /// The keys of a range in order, including deleted ones.
-    pub(crate) fn range<'a>(&'a self, keys: &KeyRange) -> impl Iterator<Item = (Key<'a>, &'a History)> + use<'a> {
-        let (from, to) = match keys {
-            KeyRange::One(key) => (key, Bound::Included(&key[..])),
-            KeyRange::Span(from, to) => (from, Bound::Excluded(&to[..])),
-            KeyRange::From(from) => (from, Bound::Unbounded),
-        };
-        let is_empty = matches!(to, Bound::Excluded(to) if to <= &from[..]);
-        let ends = if is_empty { None } else { self.leaf(from).zip(self.leaf_until(to)) };
-        let found = ends.map(|((first, first_leaf), (last, last_leaf))| {
-            let begin = first_leaf.find(from).unwrap_or_else(|place| place);
-            let end = match to {
-                Bound::Included(to) => last_leaf.find(to).map_or_else(|place| place, |place| place + 1),
-                Bound::Excluded(to) => last_leaf.find(to).unwrap_or_else(|place| place),
-                Bound::Unbounded => last_leaf.len(),
-            };
-            let leaves = self.leaves.range::<[u8], _>((Bound::Included(first), Bound::Included(last)));
-            leaves.flat_map(move |(bound, leaf)| {
-                let begin = if **bound == *first { begin } else { 0 };
-                let end = if **bound == *last { end } else { leaf.len() };
-                leaf.entries(begin..end)
-            })
-        });
-        found.into_iter().flatten()
+    pub(crate) fn range<'a>(&'a self, keys: &'a KeyRange) -> impl Iterator<Item = (Key<'a>, &'a History)> {
+        let (from, to) = ends_of(keys);
+        self.entries(from, to)
+    }
+
+    /// Counts the keys of a range that exist after all changes before `end`. Most keys need no visit for that. Each one that
+    /// does is taken from `visits_left`; if none is left, also returns the first key that was not counted.
+    pub(crate) fn count<'a>(
+        &'a self,
+        keys: &'a KeyRange,
+        end: Position,
+        visits_left: &mut usize,
+    ) -> (usize, Option<Key<'a>>) {
+        let (from, to) = ends_of(keys);
+        let mut count = 0;
+        for stretch in self.leaves.stretches(from, to, end.main) {
+            match stretch {
+                Stretch::Counted(live) => count += live,
+                Stretch::Keys(leaf, places) => {
+                    for (key, history) in leaf.entries(places) {
+                        let Some(left) = visits_left.checked_sub(1) else { return (count, Some(key)) };
+                        *visits_left = left;
+                        count += usize::from(history.before(end).is_some());
+                    }
+                }
+            }
+        }
+        (count, None)
     }
 
     /// All histories, in key order, including those of deleted keys.
     pub(crate) fn histories(&self) -> impl Iterator<Item = &History> {
-        self.leaves.values().flat_map(Leaf::histories)
+        self.entries(b"", Bound::Unbounded).map(|(_, history)| history)
     }
 
     /// Removes the changes that compaction at `revision` makes obsolete, for at most `budget` keys (or changes) after
@@ -124,46 +126,56 @@ impl KeyIndex {
         budget: usize,
         dropped: &mut Vec<Mark>,
     ) -> Option<Box<[u8]>> {
-        let cursor = cursor.unwrap_or_default();
-        let first = self.leaf(cursor)?.0.to_vec();
-        let (mut visited, mut small, mut next) = (0, Vec::new(), None);
-        for (bound, leaf) in self.leaves.range_mut::<[u8], _>((Bound::Included(&first[..]), Bound::Unbounded)) {
-            let from = if **bound == *first { leaf.find(cursor).unwrap_or_else(|place| place) } else { 0 };
-            let len = leaf.len();
-            next = leaf.compact(from, revision, budget, &mut visited, dropped);
-            if leaf.len() < len && leaf.len() < KEYS_MAX / 4 {
-                small.push(bound.clone());
+        let mut cursor = LeafBound::from_slice(cursor.unwrap_or_default());
+        let mut visited = 0;
+        loop {
+            let next_bound = self.leaves.find(Bound::Included(&cursor)).2.map(LeafBound::from_slice);
+            // A compaction removes no live key, so the tally stays right.
+            let (unfinished, has_become_small) = self.leaves.update(&cursor, |leaf, _| {
+                let len = leaf.len();
+                let from = leaf.find(&cursor).unwrap_or_else(|place| place);
+                let unfinished = leaf.compact(from, revision, budget, &mut visited, dropped);
+                (unfinished, leaf.len() < len && leaf.len() < KEYS_MAX / 4)
+            });
+            if has_become_small {
+                self.merge(&cursor);
             }
-            if next.is_some() {
-                break;
+            if unfinished.is_some() {
+                return unfinished;
             }
-        }
-        small.iter().for_each(|bound| self.merge(bound));
-        next
-    }
-
-    /// Moves the keys of a leaf into the one before it, if they fit.
-    fn merge(&mut self, bound: &[u8]) {
-        let Some((bound, leaf)) = self.leaves.remove_entry(bound) else { return };
-        match self.leaves.range_mut::<[u8], _>((Bound::Unbounded, Bound::Excluded(&*bound))).next_back() {
-            Some((_, before)) if leaf.len() == 0 || before.len() + leaf.len() <= KEYS_MAX / 2 => before.append(leaf),
-            _ => {
-                self.leaves.insert(bound, leaf);
-            }
+            cursor = next_bound?;
         }
     }
 
-    /// The leaf that has this key, if it is there, and its bound.
-    fn leaf(&self, key: &[u8]) -> Option<(&[u8], &Leaf)> {
-        self.leaf_until(Bound::Included(key))
+    /// Moves the keys of the leaf that may have `key` into the leaf before it, if they fit.
+    fn merge(&mut self, key: &[u8]) {
+        let (bound, leaf, _) = self.leaves.find(Bound::Included(key));
+        let (_, before, _) = self.leaves.find(Bound::Excluded(bound));
+        let fits = leaf.len() == 0 || before.len() + leaf.len() <= KEYS_MAX / 2;
+        if bound.is_empty() || !fits {
+            return;
+        }
+
+        let bound = LeafBound::from_slice(bound);
+        let leaf = self.leaves.remove(&bound);
+        self.leaves.update(&bound, |before, tally| {
+            *tally = [*tally, leaf.tally()].into_iter().sum();
+            before.append(leaf);
+        });
     }
 
-    /// The last leaf that may have keys up to this one.
-    fn leaf_until(&self, key: Bound<&[u8]>) -> Option<(&[u8], &Leaf)> {
-        self.leaves.range::<[u8], _>((Bound::Unbounded, key)).next_back().map(|(bound, leaf)| (&**bound, leaf))
+    fn entries<'a>(&'a self, from: &'a [u8], to: Bound<&'a [u8]>) -> impl Iterator<Item = (Key<'a>, &'a History)> {
+        self.leaves.stretches(from, to, i64::MIN).flat_map(|stretch| match stretch {
+            Stretch::Keys(leaf, places) => leaf.entries(places),
+            Stretch::Counted(_) => unreachable!("no key is settled before the lowest revision"),
+        })
     }
+}
 
-    fn leaf_mut(&mut self, key: &[u8]) -> Option<&mut Leaf> {
-        self.leaves.range_mut::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back().map(|(_, leaf)| leaf)
+fn ends_of(keys: &KeyRange) -> (&[u8], Bound<&[u8]>) {
+    match keys {
+        KeyRange::One(key) => (key, Bound::Included(key)),
+        KeyRange::Span(from, to) => (from, Bound::Excluded(to)),
+        KeyRange::From(from) => (from, Bound::Unbounded),
     }
 }

@@ -63,7 +63,7 @@ impl<T: Tables> State<T> {
     /// The revision is compacted or in the future.
     pub fn plan_range(&self, range: &Range) -> Result<RangePlan<T::Records>, RequestError> {
         let revision = self.readable(range.revision)?;
-        Ok(self.plan_chosen(range, choose(&self.index, range, revision)))
+        Ok(self.plan_chosen(range, choose(&self.index, range, Position::after(revision))))
     }
 
     pub(crate) fn plan_chosen(&self, range: &Range, chosen: Chosen) -> RangePlan<T::Records> {
@@ -137,15 +137,10 @@ pub(crate) fn key_value(record: &Bytes, at: Position, keys_only: bool) -> Result
     record::key_value(record, keys_only).map_err(|what| damaged_record(at, what))
 }
 
-/// Selects the positions of a range at a revision that the caller has checked.
-pub(crate) fn choose(index: &KeyIndex, range: &Range, revision: Revision) -> Chosen {
-    if let KeyRange::One(key) = &range.keys {
-        let at = index.get(key).and_then(|history| history.at(revision.0));
-        let place = at.filter(|_| !range.count_only).map_or(Places::None, Places::One);
-        return Chosen { at: place, count: i64::from(at.is_some()) };
-    }
+/// Selects the positions of a range after all changes before `end`, which the caller has checked.
+pub(crate) fn choose(index: &KeyIndex, range: &Range, end: Position) -> Chosen {
     let mut chosen = Chosen::NOTHING;
-    chosen.extend(range, index.range(&range.keys).filter_map(|(_, history)| history.at(revision.0)));
+    chosen.extend(index, range, &range.keys, end, usize::MAX);
     chosen
 }
 
@@ -162,28 +157,48 @@ pub(crate) fn answer(
 impl Chosen {
     pub(crate) const NOTHING: Self = Self { at: Places::None, count: 0 };
 
-    /// Counts the next keys of a range, and keeps the positions that it needs. Begin with [`Chosen::NOTHING`].
-    pub(crate) fn extend(&mut self, range: &Range, found: impl Iterator<Item = Position>) {
-        // As in etcd: when sorting by another field than the key without a direction, only pairs within the limit are
-        // considered.
-        let needs_all = range.limit == 0 || range.order != SortOrder::None || Filters::of(range).is_some();
-        let fetch_max = match (range.count_only, needs_all) {
-            (true, _) => 0,
-            (false, true) => usize::MAX,
-            (false, false) => range.limit.saturating_add(1),
-        };
+    /// Adds `keys`, the next part of a range: the positions that the range needs, and the count of all. Begin with
+    /// [`Chosen::NOTHING`]. Returns the keys that are left after `visits_max` visits.
+    pub(crate) fn extend(
+        &mut self,
+        index: &KeyIndex,
+        range: &Range,
+        keys: &KeyRange,
+        end: Position,
+        visits_max: usize,
+    ) -> Option<KeyRange> {
+        if let KeyRange::One(key) = keys {
+            let at = index.get(key).and_then(|history| history.before(end));
+            self.at = at.filter(|_| !range.count_only).map_or(Places::None, Places::One);
+            self.count = i64::from(at.is_some());
+            return None;
+        }
 
-        let mut places = match &mut self.at {
-            Places::Many(places) => std::mem::take(places),
+        let mut places = match std::mem::replace(&mut self.at, Places::None) {
+            Places::Many(places) => places,
             Places::None | Places::One(_) => Vec::new(),
         };
-        for at in found {
-            self.count += 1;
-            if places.len() < fetch_max {
-                places.push(at);
-            }
+        let places_max = count_needed_pairs(range);
+        let places_before = places.len();
+        let mut visits_left = visits_max;
+        let mut found = index.range(keys);
+        while places.len() < places_max
+            && visits_left > 0
+            && let Some((_, history)) = found.next()
+        {
+            visits_left -= 1;
+            places.extend(history.before(end));
         }
+        self.count += (places.len() - places_before) as i64;
         self.at = if places.is_empty() { Places::None } else { Places::Many(places) };
+
+        let rest = keys.beginning_at(found.next()?.0.to_vec().into());
+        if visits_left == 0 {
+            return Some(rest);
+        }
+        let (count, uncounted) = index.count(&rest, end, &mut visits_left);
+        self.count += count as i64;
+        uncounted.map(|key| keys.beginning_at(key.to_vec().into()))
     }
 
     fn positions(&self) -> &[Position] {
@@ -192,6 +207,21 @@ impl Chosen {
             Places::One(at) => std::slice::from_ref(at),
             Places::Many(places) => places,
         }
+    }
+}
+
+/// How many of its first pairs a range must read. One more than the limit shows that there are more.
+fn count_needed_pairs(range: &Range) -> usize {
+    // As in etcd: when sorting by another field than the key without a direction, only pairs within the limit are
+    // considered.
+    let is_in_key_order =
+        matches!((range.order, range.target), (SortOrder::None, _) | (SortOrder::Ascend, SortTarget::Key));
+    if range.count_only {
+        0
+    } else if range.limit > 0 && is_in_key_order && Filters::of(range).is_none() {
+        range.limit.saturating_add(1)
+    } else {
+        usize::MAX
     }
 }
 

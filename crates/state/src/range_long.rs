@@ -1,7 +1,7 @@
 //! Long reads: tells them from short ones, and prepares them in steps, between which the lock is free.
 
 use crate::command::{Compare, CompareTarget, KeyRange, Op, Range, Txn};
-use crate::ids::Revision;
+use crate::ids::{Position, Revision};
 use crate::range::{Chosen, RangePlan};
 use crate::response::{KeyValue, RequestError};
 use crate::state::State;
@@ -29,12 +29,22 @@ impl<'a> RangeSelection<'a> {
 }
 
 impl<T: Tables> State<T> {
-    /// Whether planning a range visits at most `keys_max` keys, including deleted ones.
-    pub fn is_short_range(&self, keys: &KeyRange, keys_max: usize) -> bool {
-        self.count_keys(keys, keys_max) <= keys_max
+    /// As [`State::plan_range`], but `None` if that would visit more than `keys_max` keys, including deleted ones.
+    ///
+    /// # Errors
+    /// The revision is compacted or in the future.
+    pub fn plan_short_range(
+        &self,
+        range: &Range,
+        keys_max: usize,
+    ) -> Result<Option<RangePlan<T::Records>>, RequestError> {
+        let end = Position::after(self.readable(range.revision)?);
+        let mut chosen = Chosen::NOTHING;
+        let rest = chosen.extend(&self.index, range, &range.keys, end, keys_max);
+        Ok(rest.is_none().then(|| self.plan_chosen(range, chosen)))
     }
 
-    /// The same for a read-only transaction, whichever branch it takes.
+    /// Whether the ranges of a read-only transaction have at most `keys_max` keys, whichever branch it takes.
     pub fn is_short_txn(&self, txn: &Txn, keys_max: usize) -> bool {
         let compared = txn.compare.iter().map(|compare| match compare.target {
             CompareTarget::Value(_) | CompareTarget::Lease(_) => (&compare.keys, KEYS_PER_COMPARED_RECORD),
@@ -64,11 +74,8 @@ impl<T: Tables> State<T> {
     ///
     /// As for [`State::plan_part`], the caller guarantees that compaction keeps the revision.
     pub fn select(&self, selection: &mut RangeSelection<'_>, keys_max: usize) -> Option<RangePlan<T::Records>> {
-        let mut found = Vec::new();
-        let rest = self.visit(&selection.rest, keys_max, |history| found.extend(history.at(selection.revision.0)));
-        selection.chosen.extend(selection.range, found.into_iter());
-
-        if let Some(rest) = rest {
+        let end = Position::after(selection.revision);
+        if let Some(rest) = selection.chosen.extend(&self.index, selection.range, &selection.rest, end, keys_max) {
             selection.rest = rest;
             return None;
         }
@@ -169,10 +176,24 @@ mod tests {
     }
 
     #[test]
+    fn a_page_of_a_large_range_is_a_short_read() {
+        let mut state = State::open(MemTables::default()).unwrap();
+        for n in 0..5_000 {
+            apply(&mut state, Command::Put(Put { key: format!("{n:04}").into(), ..Put::default() }));
+        }
+        for order in [SortOrder::None, SortOrder::Ascend] {
+            let page = Range { limit: 100, order, ..Range::of(KeyRange::Span("1".into(), "4".into())) };
+            let output = state.plan_short_range(&page, 200).unwrap().unwrap().run().unwrap();
+            assert_eq!((output.kvs.len(), output.more, output.count), (100, true, 3_000));
+        }
+    }
+
+    #[test]
     fn the_ranges_of_a_transaction_add_up() {
         let state = filled();
         let keys = KeyRange::Span("1".into(), "2".into());
-        assert!(state.is_short_range(&keys, 10) && !state.is_short_range(&keys, 9));
+        let is_short = |keys_max| state.plan_short_range(&Range::of(keys.clone()), keys_max).unwrap().is_some();
+        assert!(is_short(10) && !is_short(9));
 
         let txn = Txn { success: vec![Op::Range(Range::of(keys)); 3], ..Txn::default() };
         assert!(state.is_short_txn(&txn, 30) && !state.is_short_txn(&txn, 29));

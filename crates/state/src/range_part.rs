@@ -4,7 +4,6 @@ use bytes::Bytes;
 
 use crate::command::KeyRange;
 use crate::ids::{Position, Revision};
-use crate::index::History;
 use crate::range::{key_value, record_at};
 use crate::response::KeyValue;
 use crate::state::State;
@@ -34,22 +33,17 @@ impl<T: Tables> State<T> {
     /// The caller guarantees that compaction has not removed records of this revision: see [`State::readable`] and
     /// [`State::compaction_to_begin`].
     pub fn plan_part(&self, keys: KeyRange, revision: Revision, keys_max: usize) -> PartPlan<T::Records> {
-        let mut found = Vec::new();
-        let rest = self.visit(&keys, keys_max, |history| found.extend(history.at(revision.0)));
+        let mut entries = self.index.range(&keys);
+        let found = entries.by_ref().take(keys_max).filter_map(|(_, history)| history.at(revision.0)).collect();
+        let rest = entries.next().map(|(key, _)| keys.beginning_at(key.to_vec().into()));
+        drop(entries);
         PartPlan { records: self.tables.records(), keys, found, rest }
     }
 
-    /// Counts the next keys of a range, as [`State::plan_part`] selects them. Also returns the keys after them.
-    pub fn count_part(&self, keys: &KeyRange, revision: Revision, keys_max: usize) -> (i64, Option<KeyRange>) {
-        let mut count = 0;
-        let rest = self.visit(keys, keys_max, |history| count += i64::from(history.at(revision.0).is_some()));
-        (count, rest)
-    }
-
-    pub(crate) fn visit(&self, keys: &KeyRange, keys_max: usize, mut visit: impl FnMut(&History)) -> Option<KeyRange> {
-        let mut found = self.index.range(keys);
-        found.by_ref().take(keys_max).for_each(|(_, history)| visit(history));
-        found.next().map(|(key, _)| beginning_at(keys, key.to_vec().into()))
+    /// Counts the keys of a range, as far as that visits at most `keys_max`. Also returns the keys that are left.
+    pub fn count_part(&self, keys: &KeyRange, revision: Revision, mut keys_max: usize) -> (i64, Option<KeyRange>) {
+        let (count, rest) = self.index.count(keys, Position::after(revision), &mut keys_max);
+        (count as i64, rest.map(|key| keys.beginning_at(key.to_vec().into())))
     }
 }
 
@@ -71,7 +65,7 @@ impl<R: Records> PartPlan<R> {
         }
         let rest = match kvs.last() {
             Some(last) if kvs.len() < found.len() => {
-                Some(beginning_at(&keys, [last.key.as_ref(), b"\0"].concat().into()))
+                Some(keys.beginning_at([last.key.as_ref(), b"\0"].concat().into()))
             }
             _ => rest,
         };
@@ -79,12 +73,14 @@ impl<R: Records> PartPlan<R> {
     }
 }
 
-/// The keys of this range from `key` on.
-fn beginning_at(keys: &KeyRange, key: Bytes) -> KeyRange {
-    match keys {
-        KeyRange::One(_) => KeyRange::One(key),
-        KeyRange::Span(_, to) => KeyRange::Span(key, to.clone()),
-        KeyRange::From(_) => KeyRange::From(key),
+impl KeyRange {
+    /// The keys of this range from `key` on.
+    pub(crate) fn beginning_at(&self, key: Bytes) -> Self {
+        match self {
+            Self::One(_) => Self::One(key),
+            Self::Span(_, to) => Self::Span(key, to.clone()),
+            Self::From(_) => Self::From(key),
+        }
     }
 }
 

@@ -124,15 +124,15 @@ impl<'s, T: Tables> Write<'s, T> {
     /// Reads a range, including the writes of this command. The caller has checked the revision.
     pub(crate) fn range(&mut self, range: &Range) -> Result<RangeOutput, TableFault> {
         let earlier = range.revision.filter(|revision| revision.0 > 0);
+        let before = earlier.map_or(self.next_position(), Position::after);
         if self.reads == Reads::RangesLater {
-            let before = earlier.map_or(self.next_position(), |revision| Position::start_of(Revision(revision.0 + 1)));
             self.deferred.push(DeferredRange { range: range.clone(), before });
         }
         if self.reads != Reads::Now {
             return Ok(RangeOutput::default());
         }
 
-        let chosen = choose(&self.state.index, range, earlier.unwrap_or(self.next));
+        let chosen = choose(&self.state.index, range, before);
         answer(chosen, Shape::of(range), |at, keys_only| self.read(at, keys_only))
     }
 

@@ -83,10 +83,10 @@ impl Store {
         let mut plan = {
             let state = self.shared.state.read();
             self.permit_read(&state, &range.keys)?;
-            if !state.is_short_range(&range.keys, SHORT_READ_KEYS_MAX) {
-                return Ok(Read::Long(self.begin_long_range(&state, range)?));
+            match state.plan_short_range(range, SHORT_READ_KEYS_MAX)? {
+                Some(plan) => plan,
+                None => return Ok(Read::Long(self.begin_long_range(&state, range)?)),
             }
-            state.plan_range(range)?
         };
 
         let mut bytes_left = SHORT_READ_BYTES_MAX;

@@ -3,6 +3,7 @@
 
 use super::collected::{Collected, Place, Record, RecordMeta};
 use super::leaf::{KEYS_MAX, Leaf};
+use super::tree::LeafTree;
 use super::{History, KeyIndex, LeaseSlot, Mark};
 use crate::ids::{LeaseId, Position};
 use crate::key_sort::{self, FETCHED_AT_ONCE, Sortable};
@@ -21,7 +22,6 @@ pub(crate) struct IndexBuilder {
 /// The leaves of some of the keys.
 struct Part {
     leaves: Vec<Leaf>,
-    live: usize,
     /// Live keys with a lease: the leaf, the place in it, and the lease.
     leased: Vec<(usize, usize, LeaseId)>,
 }
@@ -64,22 +64,16 @@ impl IndexBuilder {
                 vec![first, second.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))]
             })
         };
-        let mut index = KeyIndex::default();
-        let mut leaves: Vec<(super::LeafBound, Leaf)> = Vec::new();
+        let mut leaves = Vec::new();
         for mut part in parts {
             for (leaf, place, lease) in part.leased {
                 let leaf = &mut part.leaves[leaf];
                 let slot = attach(lease, &leaf.key(place).to_vec());
                 leaf.history_mut(place).attach(slot);
             }
-            index.live += part.live;
-            leaves.extend(part.leaves.into_iter().map(|leaf| (leaf.key(0).to_vec().into(), leaf)));
+            leaves.append(&mut part.leaves);
         }
-        if let Some((bound, _)) = leaves.first_mut() {
-            bound.clear();
-        }
-        index.leaves = leaves.into_iter().collect();
-        index
+        KeyIndex { leaves: LeafTree::of(leaves) }
     }
 
     /// Sorts the records of some keys and fills leaves from them.
@@ -88,7 +82,7 @@ impl IndexBuilder {
         places.extend(records.keys().filter(|(_, key)| is_wanted(key)).map(|(place, _)| Sortable::from(place)));
         key_sort::sort(&mut places, |place| records.read(place).key);
         let mut sorted = places.chunks(FETCHED_AT_ONCE).flat_map(|places| fetch(records, places)).peekable();
-        let mut part = Part { leaves: Vec::with_capacity(places.len() / KEYS_MAX + 1), live: 0, leased: Vec::new() };
+        let mut part = Part { leaves: Vec::with_capacity(places.len() / KEYS_MAX + 1), leased: Vec::new() };
         let mut marks: Vec<Mark> = Vec::new();
         let (mut names, mut histories) = (Vec::with_capacity(KEYS_MAX), Vec::with_capacity(KEYS_MAX));
         while let Some(record @ Record { mark, key: name, .. }) = sorted.next() {
@@ -98,11 +92,8 @@ impl IndexBuilder {
                 continue;
             }
             let RecordMeta { create, version, lease } = record.meta();
-            if !mark.tombstone {
-                part.live += 1;
-                if lease != LeaseId(0) {
-                    part.leased.push((part.leaves.len(), names.len(), lease));
-                }
+            if !mark.tombstone && lease != LeaseId(0) {
+                part.leased.push((part.leaves.len(), names.len(), lease));
             }
             names.push(name);
             histories.push(History::rebuilt(&marks, create, version));
@@ -153,6 +144,10 @@ mod tests {
             assert!(built.range(&all).map(|(key, _)| key.to_vec()).eq(index.range(&all).map(|(key, _)| key.to_vec())));
             assert!(built.histories().eq(index.histories()));
             assert_eq!(built.live_count(), index.live_count());
+            for end in [2, count / 2, count + 2].map(|main| Position { main, sub: 0 }) {
+                let visited = index.histories().filter(|history| history.before(end).is_some()).count();
+                assert_eq!(built.count(&all, end, &mut { usize::MAX }).0, visited);
+            }
         }
     }
 
@@ -166,8 +161,9 @@ mod tests {
             bulk.add(name, mark, RecordMeta::of_first_put(mark));
         }
         let index = bulk.build(|_, _| None);
-        let all = index.range(&KeyRange::From(Bytes::new()));
-        let keys: Vec<_> = all.map(|(key, history)| (key.to_vec(), history.live().map(|l| l.at.main))).collect();
+        let all = KeyRange::From(Bytes::new());
+        let keys: Vec<_> =
+            index.range(&all).map(|(key, history)| (key.to_vec(), history.live().map(|l| l.at.main))).collect();
         let want: [(&[u8], _); 5] = [
             (b"ap", Some(3)),
             (b"ap\0", Some(7)),

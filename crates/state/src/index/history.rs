@@ -103,6 +103,20 @@ impl History {
         }
     }
 
+    /// A revision since which the key has been neither created nor deleted.
+    pub(crate) fn settled_at(&self) -> i64 {
+        let many = match self {
+            History::Once { main, .. } => return main.get(),
+            History::Many(many) => many,
+        };
+        match (many.marks.first(), many.marks.last()) {
+            (_, Some(last)) if last.tombstone => last.main,
+            // The record of the creation may have been compacted.
+            (Some(first), _) => many.create.max(first.main),
+            _ => 0,
+        }
+    }
+
     /// Position of the key's value as of `revision`; `None` if the key did not exist then.
     #[inline]
     pub(crate) fn at(&self, revision: i64) -> Option<Position> {
@@ -110,9 +124,13 @@ impl History {
     }
 
     /// Position of the key's value after all changes before `end`; `None` if the key did not exist then.
+    #[inline]
     pub(crate) fn before(&self, end: Position) -> Option<Position> {
         let History::Many(many) = self else { return self.at(end.main).filter(|at| *at < end) };
-        let earlier = &many.marks[..many.marks.partition_point(|mark| mark.position() < end)];
+        let earlier = match many.marks.last() {
+            Some(last) if last.position() < end => &many.marks[..],
+            _ => &many.marks[..many.marks.partition_point(|mark| mark.position() < end)],
+        };
         earlier.last().filter(|mark| !mark.tombstone).map(|mark| mark.position())
     }
 

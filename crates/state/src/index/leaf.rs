@@ -11,6 +11,7 @@ use std::ops::Range;
 use smallvec::SmallVec;
 
 use super::history::{Compacted, History, Mark};
+use super::tree::Tally;
 
 /// Maximum number of keys in a leaf. Larger leaves take a little less memory, but more time to insert a key.
 pub(super) const KEYS_MAX: usize = 32;
@@ -81,8 +82,10 @@ impl Leaf {
         &mut self.histories[at]
     }
 
-    pub(super) fn histories(&self) -> impl Iterator<Item = &History> {
-        self.histories.iter()
+    pub(super) fn tally(&self) -> Tally {
+        let of_key =
+            |history: &History| Tally { live: usize::from(history.live().is_some()), settled_at: history.settled_at() };
+        self.histories.iter().map(of_key).sum()
     }
 
     /// The keys in these places.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::*;
-use crate::ids::Position;
+use crate::ids::Revision;
 
 /// The revisions of each key's changes, and whether they are tombstones.
 type Model = BTreeMap<Vec<u8>, Vec<(i64, bool)>>;
@@ -18,7 +18,8 @@ enum Step {
     Delete(Run),
     /// A compaction at this share of the revisions, in parts of so many keys.
     Compact(f64, usize),
-    Range(Vec<u8>, Vec<u8>),
+    /// A range, which is also counted at this share of the revisions.
+    Range(Vec<u8>, Vec<u8>, f64),
 }
 
 /// `count` keys: a prefix, and numbers from `first` on.
@@ -62,7 +63,7 @@ fn step() -> impl Strategy<Value = Step> {
         5 => run().prop_map(Step::Put),
         3 => run().prop_map(Step::Delete),
         2 => (0.0..1.0, 1_usize..2000).prop_map(|(share, budget)| Step::Compact(share, budget)),
-        4 => (key(), key()).prop_map(|(from, to)| Step::Range(from, to)),
+        4 => (key(), key(), 0.0..1.2).prop_map(|(from, to, share)| Step::Range(from, to, share)),
     ]
 }
 
@@ -97,12 +98,46 @@ fn same(index: &KeyIndex, model: &Model, keys: &KeyRange) {
     assert!(found == expected, "{keys:?}: {} keys, expected {}", found.len(), expected.len());
 }
 
+/// Counts a range in steps of few visits, and compares that with a visit of every key.
+fn same_count(index: &KeyIndex, keys: &KeyRange, end: Position) {
+    let expected = index.range(keys).filter(|(_, history)| history.before(end).is_some()).count();
+    let mut rest = Some(keys.clone());
+    let mut count = 0;
+    while let Some(keys) = rest {
+        let (counted, next) = index.count(&keys, end, &mut 50);
+        count += counted;
+        rest = next.map(|key| keys.beginning_at(key.to_vec().into()));
+    }
+    assert_eq!(count, expected, "{keys:?} before {end:?}");
+}
+
+#[test]
+fn a_count_visits_only_the_ends_of_its_range_and_what_was_created_or_deleted_since() {
+    let key = |number: i64| format!("{number:06}").into_bytes();
+    let at = |main| Position { main, sub: 0 };
+    let mut index = KeyIndex::default();
+    for number in 0..50_000 {
+        index.put(&key(number * 7919 % 50_000), Mark::live(at(2 + number)), None);
+    }
+    for number in 0..50_000 {
+        index.put(&key(number), Mark::live(at(100_000 + number)), None);
+    }
+    index.delete(&key(20_000), Mark::tombstone(at(200_000)));
+
+    let keys = KeyRange::Span(key(1_000).into(), key(41_000).into());
+    for (end, leaves, expected) in [(200_001, 2, 39_999), (200_000, 3, 40_000), (60_000, 3, 40_000)] {
+        let (count, rest) = index.count(&keys, at(end), &mut (leaves * KEYS_MAX));
+        assert_eq!((count, rest.map(Key::to_vec)), (expected, None), "before {end}");
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 60, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn the_index_equals_a_plain_map(steps in prop::collection::vec(step(), 1..30)) {
         let (mut index, mut model, mut revision) = (KeyIndex::default(), Model::new(), 1);
+        let mut compacted = 0;
         for step in steps {
             match step {
                 Step::Put(run) => for key in run.keys() {
@@ -122,6 +157,7 @@ proptest! {
                 Step::Compact(share, budget) => {
                     #[allow(clippy::cast_possible_truncation)]
                     let at = (revision as f64 * share) as i64;
+                    compacted = compacted.max(at);
                     let (mut cursor, mut dropped) = (None, 0);
                     loop {
                         let mut marks = Vec::new();
@@ -134,10 +170,14 @@ proptest! {
                     }
                     prop_assert_eq!(dropped, compact(&mut model, at));
                 }
-                Step::Range(from, to) => {
-                    same(&index, &model, &KeyRange::One(from.clone().into()));
-                    same(&index, &model, &KeyRange::From(to.clone().into()));
-                    same(&index, &model, &KeyRange::Span(from.into(), to.into()));
+                Step::Range(from, to, share) => {
+                    #[allow(clippy::cast_possible_truncation)]
+                    let end = Position::after(Revision(compacted.max((revision as f64 * share) as i64)));
+                    let one = KeyRange::One(from.clone().into());
+                    for keys in [one, KeyRange::From(to.clone().into()), KeyRange::Span(from.into(), to.into())] {
+                        same(&index, &model, &keys);
+                        same_count(&index, &keys, end);
+                    }
                 }
             }
             prop_assert_eq!(index.live_count(), model.values().filter(|changes| is_live(changes)).count());
@@ -148,6 +188,8 @@ proptest! {
             prop_assert_eq!(live, changes.last().filter(|(_, tombstone)| !tombstone).map(|(main, _)| *main));
         }
         // Compactions leave no empty leaves. Only the first one stays, for its bound.
-        prop_assert!(index.leaves.values().skip(1).all(|leaf| leaf.len() > 0));
+        let mut leaves = index.leaves.stretches(b"", Bound::Unbounded, i64::MIN).skip(1);
+        let is_filled = |stretch| matches!(stretch, Stretch::Keys(leaf, _) if leaf.len() > 0);
+        prop_assert!(leaves.all(is_filled));
     }
 }
