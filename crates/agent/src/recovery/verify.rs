@@ -86,14 +86,18 @@ impl Expected {
                 .not_done
                 .push("the query and the search were not done, because only some partitions are loaded".into());
         }
-        let counting = self.counting(&searched);
-        let possible = if self.has_second_check { self.given.bound(counting) } else { self.given.estimate(counting) };
-        let least = *possible.start();
+        let least = self.count_least_rows(&searched);
         if searched.rows < least {
             return Err(describe_shortfall(searched.rows, least));
         }
         check_answers(milvus, &self.name, &self.replayed, &mut searched).await?;
         Ok(searched)
+    }
+
+    fn count_least_rows(&self, searched: &Searched) -> u64 {
+        let counting = self.counting(searched);
+        let possible = if self.has_second_check { self.given.bound(counting) } else { self.given.estimate(counting) };
+        *possible.start()
     }
 
     /// Whether a count is right only if rows had the same key. Only the live rows in the archive can tell.
@@ -288,5 +292,32 @@ async fn retry<T>(
             Err(_) if began.get().elapsed() < limit => tokio::time::sleep(RECOVERY_POLL).await,
             result => return result,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_delete_lets_a_low_count_pass_only_until_its_second_check() {
+        let mut expected = Expected {
+            id: 1,
+            name: CollectionName { database: "default".into(), name: "birds".into() },
+            given: GivenRows { stored: 1000, replayed: 0, deletes: 1, live: None },
+            lacks_deletes: false,
+            is_loaded: true,
+            is_partly_loaded: false,
+            has_second_check: false,
+            replayed: Replayed::default(),
+        };
+        let collection = "default.birds".into();
+        let searched =
+            Searched { collection, rows: 5, loaded: true, results: None, rows_expire: false, not_done: vec![] };
+        assert_eq!(expected.count_least_rows(&searched), 999);
+
+        expected.has_second_check = true;
+        assert_eq!(expected.count_least_rows(&searched), 0);
+        assert!(expected.is_in_doubt(&searched));
     }
 }
