@@ -46,7 +46,7 @@ pub struct Entry {
     /// Hash of its content at the source.
     #[serde(flatten)]
     pub hash: FileHash,
-    /// SHA-256 of the same, beside a BLAKE3; see [`Entry::sha256`]. No content is verified with it.
+    /// SHA-256 of the same, beside a BLAKE3, from release 0.3 and from a rebuild of the index. No content is verified with it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub content_sha256: Option<Sha256>,
     /// CRC-32C of the same, for earlier releases. Absent for small objects, beside a BLAKE3, and from some writers.

@@ -1,5 +1,6 @@
 //! Limits of this crate and the reason for each.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// Longest object name in bytes (S3's limit).
@@ -15,14 +16,16 @@ pub const CREATE_BYTES_MAX: usize = 64 << 20;
 pub const PART_BYTES: usize = 8 << 20;
 /// Most parts per object (S3's limit).
 pub const PARTS_MAX: u64 = 10_000;
-/// Parts of one object that are uploaded concurrently, at most.
-pub const PARTS_AT_ONCE: usize = 2;
-/// Parts that all writes of a process to S3 have in memory beyond one each: enough for one write at full speed. With
-/// more writes, one sends while another reads.
-pub const SPARE_PARTS: usize = 2;
+/// Parts of one object that are uploaded to S3 concurrently, at most. One connection carries about 100 MB/s at 50 ms.
+pub const PARTS_AT_ONCE: usize = 4;
+/// The same for other stores, whose writes share no limit.
+pub const UNSHARED_PARTS_AT_ONCE: usize = 2;
+/// Parts that all writes of a process to S3 have in memory beyond one each. Without such a spare part, a write reads nothing
+/// while it sends. Fewer writes than [`PARALLEL`] get the memory of the others, up to the end of this range.
+pub const SPARE_PARTS: RangeInclusive<usize> = 2..=8;
 /// Buffers of parts that are kept for the next part: those of all concurrent writes, whose responses may come at once.
 /// A new one is allocated only if none is free, so this does not raise the peak.
-pub const FREE_PARTS_MAX: usize = PARALLEL + SPARE_PARTS;
+pub const FREE_PARTS_MAX: usize = PARALLEL + *SPARE_PARTS.start();
 /// Largest object that S3 copies in one call, in bytes.
 pub const SERVER_COPY_BYTES_MAX: u64 = 5 << 30;
 /// Part size of a server-side copy of a larger object, in bytes.

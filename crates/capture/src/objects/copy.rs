@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use eyrie_archive::names::{self, Encoding, Nonce, PackId, Packed, Version};
 use eyrie_archive::record::Stored;
-use eyrie_archive::{Entry, FileHash, HashKind, LivedMillis, Sha256, SourcePath, StoredPath};
+use eyrie_archive::{Entry, FileHash, HashKind, LivedMillis, SourcePath, StoredPath};
 use eyrie_milvus::file_ends::{END_LEN, FileEnd, ends_with_zeros, is_zeroed, marks_its_end, parse_log_path};
 use eyrie_milvus::rebuild::is_derived;
 use eyrie_object_storage as storage;
@@ -185,9 +185,7 @@ impl Copier {
         let bytes = download::verified(Box::pin(reading.bytes.map_err(Error::from)), path.to_owned(), check);
         let hash = blocks::choose_hash(kind, content.len);
         let written = match self.to.write_hashed(damaged.as_str(), bytes, Some(content.len), hash).await {
-            Err(Error {
-                kind: ErrorKind::Storage(storage::ErrorKind::Locked | storage::ErrorKind::Denied), ..
-            }) => {
+            Err(Error { kind: ErrorKind::Storage(kind), .. }) if kind.is_refusal() => {
                 return self.copy_again(path, content, self.open(path).await?).await;
             }
             written => written.map_err(of_upload)?,
@@ -331,11 +329,10 @@ impl Copier {
 /// The entry of an object whose `content` was hashed with a function of this kind. It gets its age and its uses when it
 /// is recorded.
 fn describe(source: SourcePath, kind: HashKind, content: Written, stored: Stored) -> Entry {
-    let Written { len, hash, sha256, crc32c, blocks } = content;
+    let Written { len, hash, crc32c, blocks } = content;
     let hash = FileHash::new(kind, hash);
-    let content_sha256 = sha256.map(Sha256);
     let lived_ms = LivedMillis(0);
-    Entry { source, len, hash, content_sha256, crc32c, blocks, stored, lived_ms, uses: Vec::new(), proof: None }
+    Entry { source, len, hash, content_sha256: None, crc32c, blocks, stored, lived_ms, uses: Vec::new(), proof: None }
 }
 
 /// The same, if it is stored as it is under `path`.

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use eyrie_agent::assessment::quote;
-use eyrie_archive::{Completeness, HashKind, Verdict};
+use eyrie_archive::{Completeness, Entry, HashKind, Sha256, Verdict};
 use eyrie_repository::Result;
 use eyrie_repository::archive::point_objects::PointObjects;
 use eyrie_repository::wording::plural;
@@ -21,6 +21,9 @@ pub(super) struct Ls {
     /// List only objects whose names begin with this prefix
     #[arg(value_name = "PREFIX", default_value = "", hide_default_value = true)]
     prefix: String,
+    /// With JSON, print null for a SHA-256 that the archive has not recorded, instead of reading the object
+    #[arg(long, hide_short_help = true)]
+    no_read: bool,
     #[command(flatten)]
     pub(super) point: PointFlags,
 }
@@ -41,16 +44,28 @@ impl Ls {
     pub(super) async fn run(self) -> Result<i32> {
         let objects = read(&self.point).await?;
         let (mut count, mut bytes) = (0, 0);
-        for entry in objects.entries().filter(|entry| entry.source.as_str().starts_with(&self.prefix)) {
+        let reads = self.point.output == Output::Json && !self.no_read;
+        let entries = objects.entries().filter(|entry| entry.source.as_str().starts_with(&self.prefix));
+        let mut first_failure = None;
+        let print = |entry: Entry, sha256: Result<Option<Sha256>>| {
             count += 1;
             bytes += entry.len;
+            let sha256 = sha256.unwrap_or_else(|error| {
+                first_failure.get_or_insert(error);
+                None
+            });
             match self.point.output {
                 Output::Json => progress::json(&json!({
                     "event": "object", "name": entry.source, "len": entry.len,
-                    "sha256": entry.sha256(), "blake3": entry.hash.hex_if(HashKind::Blake3),
+                    "sha256": sha256, "blake3": entry.hash.hex_if(HashKind::Blake3),
                 })),
                 Output::Text => out(&format!("{:>12}  {}\n", entry.len, entry.source)),
             }
+        };
+        objects.visit_with_sha256(entries, reads, print).await;
+
+        if let Some(error) = first_failure {
+            eprintln!("warning: `sha256` is null for the objects that could not be read: {}", error.what());
         }
 
         let verdict = &objects.verdict;

@@ -29,7 +29,7 @@ use crate::bucket::{BucketUrl, RetryConfig};
 use crate::config::BucketConfig;
 use crate::credentials::{azure, google};
 use crate::key::Key;
-use crate::limits::{PARTS_AT_ONCE, THROTTLED_MAX};
+use crate::limits::{THROTTLED_MAX, UNSHARED_PARTS_AT_ONCE};
 use crate::object_store::{
     ByteRange, CopySource, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreId, empty,
 };
@@ -192,7 +192,7 @@ impl ObjectStore for Remote {
 
     async fn write(&self, key: &Key) -> Result<Box<dyn Parts>, StoreError> {
         // Without a chunk size, each push is one part.
-        let mut options = WriteOptions { concurrent: PARTS_AT_ONCE, ..WriteOptions::default() };
+        let mut options = WriteOptions { concurrent: UNSHARED_PARTS_AT_ONCE, ..WriteOptions::default() };
         if matches!(self.store, StoreId::Other { scheme: "gs", .. }) {
             options.if_version_not_match = Some(NO_GENERATION.into());
         }

@@ -18,7 +18,6 @@ pub enum Hash {
     /// BLAKE3, several times faster on processors without SHA-256 instructions.
     Blake3,
     /// BLAKE3, and from the same pass the hashes of blocks of this many bytes, rounded up to a power of two.
-    /// Beside it a SHA-256.
     Blake3WithBlocks(u64),
 }
 
@@ -60,8 +59,7 @@ impl Hash {
             Self::Blake3WithBlocks(len) => State::Tree(TreeHasher::new(len)),
         };
         let blocks = if let Self::Sha256WithBlocks(len) = self { Some(BlockHasher::new(len)) } else { None };
-        let sha256 = matches!(self, Self::Blake3WithBlocks(_)).then(begin_sha256);
-        Hasher { state, len: 0, sha256, crc32c: blocks.is_some().then_some(0), blocks }
+        Hasher { state, len: 0, crc32c: blocks.is_some().then_some(0), blocks }
     }
 }
 
@@ -88,7 +86,6 @@ pub(crate) async fn run_hashing<T: Send + 'static>(
 pub struct Hasher {
     state: State,
     len: u64,
-    sha256: Option<Box<Context>>,
     crc32c: Option<u32>,
     blocks: Option<BlockHasher>,
 }
@@ -104,13 +101,12 @@ enum State {
 impl Hasher {
     /// Computes only the length; the hash is zeros.
     pub(crate) fn without_hash() -> Self {
-        Self { state: State::None, len: 0, sha256: None, crc32c: None, blocks: None }
+        Self { state: State::None, len: 0, crc32c: None, blocks: None }
     }
 
     /// Adds the next bytes.
     pub fn update(&mut self, bytes: &[u8]) {
         self.len += bytes.len() as u64;
-        self.sha256.iter_mut().for_each(|sha256| sha256.update(bytes));
         self.crc32c = self.crc32c.map(|sum| crc32c_append(sum, bytes));
         self.blocks.iter_mut().for_each(|blocks| blocks.update(bytes));
         match &mut self.state {
@@ -133,8 +129,7 @@ impl Hasher {
             }
             State::None => ([0; 32], None),
         };
-        let sha256 = self.sha256.map(|hasher| finish_sha256(*hasher));
-        Written { len: self.len, hash, sha256, crc32c: self.crc32c, blocks }
+        Written { len: self.len, hash, crc32c: self.crc32c, blocks }
     }
 }
 

@@ -1,17 +1,21 @@
 //! The memory of parts is used again for as long as any streamed write is under way. The kernel would clear each page of
 //! new memory, which takes about as long as the cipher. Each encryption and decryption does the same with its blocks.
 
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::limits::{BUFFER_BYTES, FREE_PARTS_MAX, SEAL_BLOCK_BYTES};
+use crate::limits::{BUFFER_BYTES, FREE_PARTS_MAX, SEAL_BLOCK_BYTES, SPARE_PARTS};
 
 type FreeList = Mutex<Vec<Vec<u8>>>;
 
 /// The free buffers of the writes that are under way.
 static CURRENT: Mutex<Weak<FreeList>> = Mutex::new(Weak::new());
+
+/// The number of spare parts that are taken.
+static SPARES: AtomicUsize = AtomicUsize::new(0);
 
 /// A share in the free buffers, which are released with the last share.
 pub(crate) struct PartBuffers {
@@ -45,6 +49,24 @@ impl PartBuffers {
             return buffer.into();
         }
         Bytes::from_owner(Lent { buffer, free: Arc::downgrade(&self.free) })
+    }
+}
+
+/// Permits a write to read its next part while one is being sent. No write waits for one, so none delays another.
+pub(crate) struct SparePart(());
+
+impl SparePart {
+    pub(crate) fn try_take() -> Option<Self> {
+        let writes = CURRENT.lock().strong_count();
+        let allowed = FREE_PARTS_MAX.saturating_sub(writes).clamp(*SPARE_PARTS.start(), *SPARE_PARTS.end());
+        let taken = SPARES.fetch_update(Relaxed, Relaxed, |taken| (taken < allowed).then_some(taken + 1));
+        taken.is_ok().then(|| Self(()))
+    }
+}
+
+impl Drop for SparePart {
+    fn drop(&mut self) {
+        SPARES.fetch_sub(1, Relaxed);
     }
 }
 

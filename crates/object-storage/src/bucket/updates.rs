@@ -116,7 +116,14 @@ fn split(key: &str) -> (&str, u64) {
 impl Error {
     /// Whether a bucket that keeps its objects may have answered so: by a lock, or by a role that can only create.
     pub fn is_refusal(&self) -> bool {
-        matches!(self.kind, ErrorKind::Locked | ErrorKind::Denied)
+        self.kind.is_refusal()
+    }
+}
+
+impl ErrorKind {
+    /// See [`Error::is_refusal`].
+    pub fn is_refusal(self) -> bool {
+        matches!(self, Self::Locked | Self::Denied)
     }
 }
 

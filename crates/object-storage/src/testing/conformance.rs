@@ -143,7 +143,7 @@ async fn copies_are_equal(bucket: &Bucket) {
     let copied = bucket.copy_hashed(bucket, "copy/from", "copy/to", CopyCheck::Hash, Hash::Sha256WithBlocks(4)).await;
     assert_eq!(copied.unwrap().content.unwrap().crc32c, Some(crc32c::crc32c(b"content")));
     let copied = bucket.copy_hashed(bucket, "copy/from", "copy/to", CopyCheck::Hash, Hash::Blake3WithBlocks(4)).await;
-    assert_eq!(copied.unwrap().content.unwrap().sha256.unwrap()[..], sha2::Sha256::digest("content")[..]);
+    assert_eq!(copied.unwrap().content.unwrap().hash, *blake3::hash(b"content").as_bytes());
 
     let other = Bucket::memory();
     other.copy_from(bucket, "copy/from", "x", CopyCheck::Length).await.unwrap();

@@ -5,10 +5,11 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{Catalog, Entry, FileHash, HashKind, Index, PointInTime, TimelineId, Verdict};
+use eyrie_archive::{Catalog, Entry, FileHash, Index, PointInTime, Sha256, TimelineId, Verdict};
 use eyrie_object_storage::bucket::Hash;
 use eyrie_object_storage::ids;
-use futures::TryStreamExt;
+use eyrie_object_storage::limits::PARALLEL;
+use futures::{StreamExt, TryStreamExt};
 
 use super::Archive;
 use crate::{Error, ErrorKind, Result};
@@ -78,17 +79,42 @@ impl PointObjects {
 
     async fn write_object(&self, entry: &Entry, path: &Path) -> Result<FileHash> {
         let failed = |cause| Error::local("write", path, cause);
+        let mut file = std::fs::File::options().write(true).create_new(true).mode(0o600).open(path).map_err(failed)?;
+        let sha256 = self.read_object(entry, |part| file.write_all(part).map_err(failed)).await?;
+        file.sync_all().map_err(failed)?;
+        Ok(sha256.into())
+    }
+
+    /// Visits each entry with the SHA-256 of its content. If that is not recorded, and `reads` is set, the object is read.
+    pub async fn visit_with_sha256(
+        &self,
+        entries: impl Iterator<Item = Entry>,
+        reads: bool,
+        mut visit: impl FnMut(Entry, Result<Option<Sha256>>),
+    ) {
+        let hashed = entries.map(move |entry| async move {
+            let sha256 = match entry.sha256() {
+                None if reads => self.read_object(&entry, |_| Ok(())).await.map(Some),
+                recorded => Ok(recorded),
+            };
+            (entry, sha256)
+        });
+        let mut hashed = std::pin::pin!(futures::stream::iter(hashed).buffered(PARALLEL));
+        while let Some((entry, sha256)) = hashed.next().await {
+            visit(entry, sha256);
+        }
+    }
+
+    /// Gives the content of an object to `take`, and returns its SHA-256.
+    async fn read_object(&self, entry: &Entry, mut take: impl FnMut(&[u8]) -> Result<()>) -> Result<Sha256> {
         let files = self.archive.hold((self.verdict.timeline, self.verdict.revision)).await;
         let mut content = files.stream_object(entry).await?;
-
-        let mut file = std::fs::File::options().write(true).create_new(true).mode(0o600).open(path).map_err(failed)?;
         let mut sha256 = Hash::Sha256.hasher();
         while let Some(part) = content.try_next().await? {
             sha256.update(&part);
-            file.write_all(&part).map_err(failed)?;
+            take(&part)?;
         }
-        file.sync_all().map_err(failed)?;
-        Ok(FileHash::new(HashKind::Sha256, sha256.finish().hash))
+        Ok(Sha256(sha256.finish().hash))
     }
 
     /// The objects, sorted by their names at the source.

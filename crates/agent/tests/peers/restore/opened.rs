@@ -114,7 +114,7 @@ async fn a_range_of_a_large_object_costs_one_block_also_when_it_is_encrypted() {
         let kind = if format == 2 { HashKind::Sha256 } else { HashKind::Blake3 };
         assert_eq!((entry.hash, entry.stored.hash.kind()), (kind.of(&logs[0]), kind));
         assert_eq!(entry.crc32c.is_some(), format == 2);
-        assert_eq!(entry.sha256(), Some(eyrie_archive::Sha256::of(&logs[0])));
+        assert_eq!(entry.content_sha256, None, "each byte is hashed once");
 
         let watched = Watched::open(&archived, dir.path()).await;
         watched

@@ -9,23 +9,20 @@ use bytes::Bytes;
 use md5::{Digest, Md5};
 use quick_xml::escape::escape;
 use reqwest::{Method, Response};
-use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::client::{Call, Client, Failure};
 use super::response::{stat, value};
 use crate::ErrorKind;
 use crate::bucket::hash::crc32c_append;
+use crate::bucket::part_buffers::SparePart;
 use crate::bucket::retry::Attempts;
 use crate::key::Key;
-use crate::limits::{PARTS_AT_ONCE, SLOWEST_SERVER_COPY_BYTES_PER_SEC, SPARE_PARTS};
+use crate::limits::{PARTS_AT_ONCE, SLOWEST_SERVER_COPY_BYTES_PER_SEC};
 use crate::object_store::Parts;
 use crate::store_error::StoreError;
 
 const CRC_HEADER: &str = "x-amz-checksum-crc32c";
-
-/// Permits to read the next part while one is being sent. No upload waits for one, so none delays another.
-static SPARE: Semaphore = Semaphore::const_new(SPARE_PARTS);
 
 pub(super) struct Upload {
     client: Client,
@@ -176,7 +173,7 @@ impl Parts for Upload {
         self.begun += 1;
         let (client, key, id, number) = (self.client.clone(), self.key.clone(), self.id.clone(), self.begun);
         let attempts = self.attempts.sending(part.len());
-        let spare = SPARE.try_acquire().ok();
+        let spare = SparePart::try_take();
         let has_spare = spare.is_some();
         self.sending.spawn(async move {
             let _spare = spare;
