@@ -3,10 +3,10 @@
 //! | case | workload |
 //! |---|---|
 //! | `put`, `range`, `memory`, `start`, `snapshot` | consecutive steps on one data dir with a million keys |
-//! | `list` | ranges of a hundred keys in a small store; `range` has them in the large one |
+//! | `list` | ranges and pages of a hundred keys in a small store; `range` has them in the large one |
 //! | `latency` | puts at half of upstream's maximum rate, with the same rate for both sides |
 //! | `watch` | a thousand watchers on one prefix, writers at full speed |
-//! | `cluster` | three members: puts through the leader, reads through a follower |
+//! | `cluster` | three members: puts and transactions through the leader, reads through a follower |
 //! | `single` | one client at a time: a writer, 100 and 1,000 puts a second, a reader |
 //! | `housekeeping` | puts at a low fixed rate during defragmentation, snapshot and compaction |
 
@@ -14,6 +14,7 @@ mod housekeeping;
 mod list;
 mod single;
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -176,8 +177,9 @@ impl Bench<'_> {
         full_speed(side, "cluster.put", &outcome, results);
         let outcome = gets(follower, false, CONNECTIONS, IN_FLIGHT, self.scale.range_time)?;
         full_speed(side, "cluster.range", &outcome, results);
+        full_speed(side, "cluster.txn", &creates(leader, self.scale.keys / 4..self.scale.keys / 2)?, results);
         for member in &members {
-            member.check("k/", self.scale.keys / 4, self.scale.keys / 4, 0)?;
+            member.check("k/", self.scale.keys / 2, self.scale.keys / 2, 0)?;
         }
         members.into_iter().try_for_each(Member::stop)?;
         self.remove(side, &dir)?;
@@ -205,7 +207,7 @@ impl Bench<'_> {
         if self.wants("range") {
             self.range(side, &member, false, results)?;
             self.range(side, &member, true, results)?;
-            self.list_among(self.scale.keys, "range.list", &member, results)?;
+            self.list_among_many(&member, results)?;
         }
         let snapshot = self.dir.join("many_keys.snapshot");
         if self.wants("snapshot") {
@@ -370,6 +372,26 @@ fn puts_of(
         },
         None,
     )
+}
+
+/// Creates the keys with these numbers as fast as possible, each in a transaction with a condition.
+fn creates(member: &Member, numbers: Range<u64>) -> Result<Outcome> {
+    let value = noise(VALUE_BYTES);
+    load::run(
+        &mut LoadPlan {
+            member,
+            path: wire::TXN,
+            connections: CONNECTIONS,
+            in_flight: IN_FLIGHT,
+            pace: Pace::Closed,
+            calls_max: numbers.end - numbers.start,
+            time_max: Duration::MAX,
+            stop: None,
+            message: &mut |call, message| wire::create_in_txn(message, &key(numbers.start + call), at(&value, call)),
+        },
+        None,
+    )?
+    .all_well()
 }
 
 /// Reads one key as fast as possible.

@@ -1,4 +1,4 @@
-//! A real Milvus for benchmarks.
+//! A real Milvus for benchmarks: 2.3, or the one in `EYRIE_MILVUS_HOME`.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -42,16 +42,31 @@ impl Milvus {
     /// Starts it on local storage in `dir`, unless `variables` override that.
     pub(super) fn start(dir: &Path, etcd: SocketAddr, variables: &[(&str, &str)]) -> Result<Milvus> {
         let peer = eyrie_test_support::peers::milvus()?;
-        let (python, bin) = (peer.join("bin/python"), peer.join("dist/bin"));
+        let python = peer.join("bin/python");
         let (configs, objects, log) = (dir.join("configs"), dir.join("objects"), dir.join("milvus.log"));
         fs::create_dir_all(&configs)?;
         let ports = (0..9).map(|_| Ok(free_address()?.port())).collect::<Result<Vec<_>>>()?;
-        fs::write(configs.join("milvus.yaml"), config(dir, &etcd.to_string(), &objects, &ports))?;
-        fs::copy(glog_config(&peer)?, configs.join("glog.conf"))?;
+        let settings = config(dir, &etcd.to_string(), &objects, &ports);
+        let (program, libraries) = match eyrie_test_support::peers::milvus_home() {
+            Some(home) => {
+                shell::output("cp", &["-rT", &home.join("configs").to_string_lossy(), &configs.to_string_lossy()])?;
+                fs::write(configs.join("user.yaml"), format!("{settings}streamingNode: {{ port: {} }}\n", ports[7]))?;
+                (home.join("bin/milvus"), home.join("lib"))
+            }
+            None => {
+                fs::write(configs.join("milvus.yaml"), settings)?;
+                fs::copy(glog_config(&peer)?, configs.join("glog.conf"))?;
+                (peer.join("dist/bin/milvus"), peer.join("dist/bin"))
+            }
+        };
         let file = fs::File::create(&log)?;
-        let mut command = Command::new(bin.join("milvus"));
+        let mut command = Command::new(program);
         command.env_remove("MALLOC_CONF"); // meant for the compiler
-        command.args(["run", "standalone"]).current_dir(dir).env("LD_LIBRARY_PATH", &bin).env("MILVUSCONF", &configs);
+        command
+            .args(["run", "standalone"])
+            .current_dir(dir)
+            .env("LD_LIBRARY_PATH", &libraries)
+            .env("MILVUSCONF", &configs);
         command
             .env("DEPLOY_MODE", "STANDALONE")
             .env("METRICS_PORT", ports[8].to_string())

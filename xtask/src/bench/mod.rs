@@ -3,6 +3,7 @@
 //! Rounds alternate (upstream, eyrie, upstream, …), so that variations of the machine's speed affect both sides.
 //! Results are medians over the rounds. This is not a test: a missed target is not a failure.
 
+mod agent;
 mod broker;
 mod cases;
 mod chart;
@@ -25,6 +26,7 @@ mod rows;
 mod rpo;
 mod scale;
 mod sides;
+mod size;
 mod take;
 mod trace;
 mod transfer;
@@ -73,6 +75,7 @@ cargo xtask bench [options]
   rows --help     instead: the lag of the row log, and what the row log costs
   rpo --help      instead: the lag of the metadata backup, and what that backup costs
   scale --help    instead: a member, a backup and a restore with millions of keys
+  size --help     instead: the size of the archive and of a restore after a load in batches, beside restic
   take --help     instead: backups of a Milvus with many objects, beside another build
   transfer --help instead: backup and restore of large and small objects on MinIO, beside rclone and restic
   trace --help    instead: every system call and wait of one put
@@ -110,6 +113,7 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
             "rows" => return rows::main(rest),
             "rpo" => return rpo::main(rest),
             "scale" => return scale::main(rest),
+            "size" => return size::main(rest),
             "take" => return take::main(rest),
             "logical" => return logical::main(rest),
             "transfer" => return transfer::main(rest),

@@ -4,17 +4,15 @@
 //! Milvus. Client, Milvus and agent share the cores, so the agent's CPU time is deducted from the loss of throughput.
 
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::path::PathBuf;
+use std::time::SystemTime;
 
 use anyhow::{Context, Result, bail, ensure};
 use eyrie_test_support::brokers::Product;
-use serde_json::Value;
 
+use super::agent::{Agent, unix_secs};
 use super::broker::BenchBroker;
 use super::milvus::Milvus;
-use super::ports::free_address;
 use super::report::median;
 use super::sides::{Side, cpu_of};
 use super::usage::memory;
@@ -31,8 +29,6 @@ cargo xtask bench rows [options]
   --dir DIR       where Milvus's files and the archive lie (<target>/bench/rows)
 Milvus and upstream's etcd come from <target>/peers. EYRIE_BIN names another binary.";
 
-/// Time for the agent to start, or to archive the last insert.
-const PATIENCE: Duration = Duration::from_secs(120);
 /// Arguments: address, seconds, and rows a second (0: as many as possible). Prints the rows a second, and the time of each
 /// acknowledgement.
 const WRITE: &str = "\
@@ -78,12 +74,6 @@ struct Measured {
     cpu_share: f64,
     /// Its peak of resident memory.
     megabytes: f64,
-}
-
-/// Killed on drop.
-struct Agent {
-    child: Child,
-    catalog: PathBuf,
 }
 
 /// `cargo xtask bench rows`.
@@ -219,57 +209,4 @@ fn measure(options: &Options, eyrie: Option<&PathBuf>, rate: u64) -> Result<Meas
     let cores = std::thread::available_parallelism()?.get() as f64;
     let cpu_share = cpu.as_secs_f64() / (options.seconds as f64 * cores);
     Ok(Measured { rate, lags, cpu_share, megabytes: memory(agent.child.id(), "VmHWM")? as f64 / 1e6 })
-}
-
-impl Agent {
-    /// With an encrypted archive, and otherwise with the defaults.
-    fn start(eyrie: &Path, dir: &Path, etcd: &str, queue: &str) -> Result<Self> {
-        let recipient = super::create_key(eyrie, &dir.join("identity"))?;
-
-        let (at, listen) = (dir.display(), free_address()?);
-        let config = format!(
-            "source: {{endpoints: ['{etcd}']}}\narchive: '{at}/archive'\nstate: '{at}/state'\nrecipients: [{recipient}]\n\
-             milvus: {{bucket: '{at}/objects', queue: {{{queue}}}}}\n\
-             agent: {{listen: '{listen}'}}\n"
-        );
-        fs::write(dir.join("eyrie.yaml"), config)?;
-        let log = fs::File::create(dir.join("agent.log"))?;
-        let mut command = Command::new(eyrie);
-        command.args(["agent", "--config", "eyrie.yaml"]).current_dir(dir).stdin(Stdio::null());
-        let child = command.stdout(log.try_clone()?).stderr(log).spawn()?;
-        Ok(Self { child, catalog: dir.join("archive/catalog") })
-    }
-
-    /// Waits until the writes up to a time are safe. Returns each mark, and when it was recorded.
-    fn await_marks(&self, until: f64) -> Result<Vec<(f64, f64)>> {
-        let (began, mut marks, mut seq) = (Instant::now(), Vec::new(), 1);
-        while marks.last().is_none_or(|(marked, _)| *marked <= until) {
-            let path = self.catalog.join(format!("{seq:012}.json"));
-            let Ok(text) = fs::read_to_string(&path) else {
-                if began.elapsed() > PATIENCE {
-                    bail!("the row log does not grow; see agent.log beside {}", self.catalog.display());
-                }
-                std::thread::sleep(Duration::from_millis(100));
-                continue;
-            };
-
-            let record: Value = serde_json::from_str(&text)?;
-            if let Some(until_ms) = record["record"]["what"]["rows_cut"]["mark"]["until_ms"].as_f64() {
-                marks.push((until_ms / 1000.0, unix_secs(fs::metadata(path)?.modified()?)?));
-            }
-            seq += 1;
-        }
-        Ok(marks)
-    }
-}
-
-impl Drop for Agent {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-fn unix_secs(time: SystemTime) -> Result<f64> {
-    Ok(time.duration_since(UNIX_EPOCH)?.as_secs_f64())
 }

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail, ensure};
 use super::cases::{FULL, at, key, noise};
 use super::load::{self, LoadPlan, Pace};
 use super::report::median;
-use super::sides::{Member, Side};
+use super::sides::{Member, Side, cpu_of};
 use super::usage::{self, Usage};
 use super::verdict::{self, Limit, Verdict};
 use super::wire;
@@ -141,7 +141,8 @@ fn measure(binary: &Path, dir: &Path, keys: u64, rounds: usize) -> Result<Vec<Ve
 /// The member's memory a while after work that took this long.
 fn at_rest(member: &Member, took: Duration) -> Result<Usage> {
     std::thread::sleep(FULL.memory_calm);
-    Ok(Usage { seconds: took.as_secs_f64(), memory: usage::memory(member.id(), "VmRSS")? as f64 })
+    let cpu_seconds = cpu_of(member.id())?.as_secs_f64();
+    Ok(Usage { cpu_seconds, seconds: took.as_secs_f64(), memory: usage::memory(member.id(), "VmRSS")? as f64 })
 }
 
 /// Writes keys of 47 bytes in random order.

@@ -2,7 +2,8 @@
 //!
 //! In each round, rclone copies the objects within the MinIO through the client. That is the work of a backup and of a
 //! restore, so its time counts for both. At a distance, the archive is behind a relay and Milvus's bucket is near, and
-//! rclone copies in both directions. `rclone crypt` does the same through an encrypting remote.
+//! rclone copies in both directions. The peer of an encrypted transfer is `rclone crypt`, which does the same through an
+//! encrypting remote.
 
 use std::fs;
 use std::io::Read;
@@ -39,6 +40,8 @@ const SMALL_BYTES: u64 = 10_000;
 const TOUCHED_BYTES_MAX: usize = 2 << 30;
 /// Target for the memory of an encrypted transfer.
 const ENCRYPTED_MEGABYTES_MAX: f64 = 256.0;
+/// Target for the processor time of an encrypted backup, relative to that of `rclone crypt`.
+const ENCRYPTED_CPU_MAX: f64 = 0.4;
 const LOGS_PER_SEGMENT: u64 = 500;
 /// MinIO's user and password, and the password of restic and of `rclone crypt`.
 const CREDENTIAL: &str = "benchbench";
@@ -51,14 +54,14 @@ struct Case {
     is_encrypted: bool,
     /// Whether both buckets have the same endpoint, so that MinIO copies the objects.
     is_inside_server: bool,
-    /// The lowest ratios of rclone's time to Eyrie's, for backup and restore.
+    /// The lowest ratios of the peer's time to Eyrie's, for backup and restore.
     targets: [f64; 2],
 }
 
 const LARGE: [Case; 3] = [
     Case { name: "64 MiB", is_encrypted: false, is_inside_server: false, targets: [1.1, 1.1] },
     Case { name: "64 MiB, server-side copy", is_encrypted: false, is_inside_server: true, targets: [1.4, 1.4] },
-    Case { name: "64 MiB, encrypted", is_encrypted: true, is_inside_server: false, targets: [1.0, 1.0] },
+    Case { name: "64 MiB, encrypted", is_encrypted: true, is_inside_server: false, targets: [1.1, 1.1] },
 ];
 const SMALL: [Case; 1] = [Case { name: "10 kB", is_encrypted: false, is_inside_server: false, targets: [4.0, 2.5] }];
 
@@ -87,6 +90,13 @@ struct Objects {
     count: u64,
     bytes: u64,
     store: SocketAddr,
+}
+
+/// What another program has used for the same work, for backup and restore in each round.
+#[derive(Clone, Copy)]
+struct Peer<'a> {
+    name: &'static str,
+    rounds: &'a [[Usage; 2]],
 }
 
 /// The results so far.
@@ -137,8 +147,10 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     fs::remove_dir_all(&bench.dir)?;
 
     println!("{}. Memory is the peak resident set.\n", super::describe_rounds(options.rounds));
-    println!("| objects | round trip | step | time | time of `rclone copy` | relative speed | memory | targets |");
-    print!("|---|---|---|---|---|---|---|---|\n{}", table.rows);
+    println!(
+        "| objects | round trip | step | time | peer | its time | relative speed | relative CPU time | memory | targets |"
+    );
+    print!("|---|---|---|---|---|---|---|---|---|---|\n{}", table.rows);
     verdict::print_comments(&table.verdicts);
     Ok(())
 }
@@ -247,22 +259,22 @@ impl Bench {
             eprintln!("{} objects, {round_trip_ms} ms: round {round} of {rounds}", objects.count);
         }
 
-        let rclone = [0, 1].map(|step| median(&rclone.iter().map(|round| round[step]).collect::<Vec<_>>()));
+        let rclone = Peer { name: "rclone copy", rounds: &rclone };
+        let crypt = Peer { name: "rclone crypt", rounds: &crypt };
         for (case, results) in cases.iter().zip(&eyrie) {
             let name = format!("{} × {}", objects.count, case.name);
-            table.add(&name, round_trip_ms, rclone, results, Some(*case).filter(|case| is_near || case.is_encrypted));
+            let peer = if case.is_encrypted { crypt } else { rclone };
+            table.add(&name, round_trip_ms, peer, results, Some(*case).filter(|case| is_near || case.is_encrypted));
         }
-        for (program, results) in [("`rclone crypt`", &crypt), ("restic", &restic)] {
-            if !results.is_empty() {
-                table.add(&format!("{program} instead of Eyrie"), round_trip_ms, rclone, results, None);
-            }
+        if !restic.is_empty() {
+            table.add("restic instead of Eyrie", round_trip_ms, crypt, &restic, None);
         }
         Ok(())
     }
 
-    /// The seconds for the way to the archive, and for the way back.
-    fn run_rclone(&self, objects: &Objects, name: &str) -> Result<[f64; 2]> {
-        let copy = |from: &str, to: &str| self.copy_with_rclone(objects, from, to).map(|usage| usage.seconds);
+    /// The way to the archive, and the way back.
+    fn run_rclone(&self, objects: &Objects, name: &str) -> Result<[Usage; 2]> {
+        let copy = |from: &str, to: &str| self.copy_with_rclone(objects, from, to);
         let archive = format!("far:bench/{name}/archive");
         let there = copy(&format!("minio:bench/source-{}", objects.bytes), &archive)?;
         let back = if self.relay.is_some() { copy(&archive, &format!("minio:bench/{name}/restored"))? } else { there };
@@ -380,17 +392,30 @@ impl Bench {
 
 impl Table {
     /// Adds the rows for backup and restore. They have targets if there is a `case`.
-    fn add(&mut self, name: &str, round_trip_ms: u64, rclone: [f64; 2], rounds: &[[Usage; 2]], case: Option<&Case>) {
+    fn add(&mut self, name: &str, round_trip_ms: u64, peer: Peer<'_>, rounds: &[[Usage; 2]], case: Option<&Case>) {
         for (step, verb) in ["backup", "restore"].into_iter().enumerate() {
-            let seconds = median(&rounds.iter().map(|round| round[step].seconds).collect::<Vec<_>>());
+            let median_of = |rounds: &[[Usage; 2]], figure: fn(&Usage) -> f64| {
+                median(&rounds.iter().map(|round| figure(&round[step])).collect::<Vec<_>>())
+            };
+            let seconds = median_of(rounds, |usage| usage.seconds);
+            let peer_seconds = median_of(peer.rounds, |usage| usage.seconds);
+            let speed = peer_seconds / seconds;
+            let cpu = median_of(rounds, |usage| usage.cpu_seconds) / median_of(peer.rounds, |usage| usage.cpu_seconds);
             let megabytes = rounds.iter().map(|round| round[step].memory).fold(0.0, f64::max) / 1e6;
-            let speed = rclone[step] / seconds;
 
             let mut verdicts = Vec::new();
             if let Some(case) = case {
                 let label = |figure: &str| format!("{verb}, {name}, {round_trip_ms} ms: {figure}");
                 let limit = Limit::AtLeast(case.targets[step]);
-                verdicts.push(Verdict::relative(&label("speed"), "rclone copy", speed, limit));
+                verdicts.push(Verdict::relative(&label("speed"), peer.name, speed, limit));
+                if case.is_encrypted && verb == "backup" && round_trip_ms == 0 {
+                    verdicts.push(Verdict::relative(
+                        &label("CPU time"),
+                        peer.name,
+                        cpu,
+                        Limit::AtMost(ENCRYPTED_CPU_MAX),
+                    ));
+                }
                 if case.is_encrypted {
                     let limit = Limit::AtMost(ENCRYPTED_MEGABYTES_MAX);
                     verdicts.push(Verdict::absolute(&label("memory"), megabytes, "MB", limit));
@@ -399,7 +424,10 @@ impl Table {
 
             let describe = |verdict: &Verdict| format!("{}: {}", verdict.describe_target(), verdict.describe_result());
             let targets = verdicts.iter().map(describe).collect::<Vec<_>>().join("; ");
-            let figures = format!("{seconds:.2} s | {:.2} s | {speed:.2} × | {megabytes:.0} MB", rclone[step]);
+            let figures = format!(
+                "{seconds:.2} s | `{}` | {peer_seconds:.2} s | {speed:.2} × | {cpu:.2} | {megabytes:.0} MB",
+                peer.name
+            );
             self.rows += &format!("| {name} | {round_trip_ms} ms | {verb} | {figures} | {targets} |\n");
             self.verdicts.extend(verdicts);
         }

@@ -37,6 +37,23 @@ pub(crate) fn range_between(message: &mut Vec<u8>, start: &[u8], end: &[u8]) {
     field_bytes(message, 2, end);
 }
 
+/// The same for the first `limit` keys. The response also has the count of all.
+pub(crate) fn page_between(message: &mut Vec<u8>, start: &[u8], end: &[u8], limit: u64) {
+    range_between(message, start, end);
+    field_number(message, 3, limit);
+}
+
+/// A `TxnRequest` that puts a key if it does not exist, as Kubernetes creates an object.
+pub(crate) fn create_in_txn(message: &mut Vec<u8>, key: &[u8], value: &[u8]) {
+    const MOD_REVISION: u64 = 2;
+    let mut compare = Vec::new();
+    field_number(&mut compare, 2, MOD_REVISION);
+    field_bytes(&mut compare, 3, key);
+    field_number(&mut compare, 6, 0);
+    field_bytes(message, 1, &compare);
+    put_in_txn(message, key, value);
+}
+
 /// A `WatchRequest` that creates a watch on all keys with this prefix.
 pub(crate) fn watch_create(message: &mut Vec<u8>, prefix: &[u8]) {
     let mut end = prefix.to_vec();
