@@ -3,6 +3,7 @@
 mod gaps;
 mod other_history;
 mod queue_window;
+mod replaced_segments;
 
 use std::fs;
 use std::path::PathBuf;

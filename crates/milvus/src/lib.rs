@@ -37,7 +37,7 @@ pub use metadata::description::Description;
 pub use metadata::key::{Key, LogKind, UnknownKey};
 pub use metadata::layout::{Generation, Layout, RootFinder, UnsupportedLayout};
 pub use metadata::queue::QueueKind;
-pub use metadata::references::{Change, LossImpact, ObjectRef, References};
+pub use metadata::references::{Change, DroppedInUse, LossImpact, ObjectRef, References};
 pub use metadata::roots::{Roots, clean_root, find_root};
 pub use metadata::transform::{Transform, TransformReport};
 pub use metadata::value::{BadValue, Value};

@@ -44,6 +44,7 @@ class Deployment:
         # Milvus 3.0.0 cannot load storage version 3 from a folder.
         prefers_minio = rng.random() < 0.4 or self.has_storage_version_3
         self.has_minio = {"woodpecker": True, "woodpecker-local": False}.get(self.queue, prefers_minio)
+        self.compacts_before_loss = os.environ.get("EYRIE_COMPACTIONS") == "1" or Random(f"compactions {seed}").random() < 0.5
         self.has_broker = self.queue.startswith(("kafka", "pulsar"))
         # Since 2.6, Milvus ends when a busy machine delays the renewal of a short session.
         self.session_ttl_secs = self.facts["session_ttl_secs"] * (2 if self.facts["has_woodpecker"] else 1)

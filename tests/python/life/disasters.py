@@ -9,6 +9,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from datetime import datetime
 from enum import Enum
@@ -57,6 +58,8 @@ def lose_and_recover(app: Application, operator: Operator, parts: list[Part], do
         app.deployment.disturb_broker(app.rng)
         protected_ms = now_ms()
         operator.wait_until_protected(protected_ms)
+        if app.deployment.compacts_before_loss:
+            begin_compactions(app)
         for index, part in enumerate(parts):
             time.sleep(7 * app.rng.random())
             destroy(app.deployment, part)
@@ -74,6 +77,15 @@ def lose_and_recover(app: Application, operator: Operator, parts: list[Part], do
     if "with these settings" in report:
         assert ("mq.enablePursuitMode: false" in report) == (app.release < (2, 4, 6))
     check_recovered(app, operator, catalog, kept_ms, doomed_next, find_end_of_row_log(report))
+
+
+def begin_compactions(app: Application) -> None:
+    """Milvus sorts, merges and indexes the segments of every other collection in the following seconds."""
+    collections = app.list_collections()[::2]
+    with ThreadPoolExecutor(16) as pool:
+        for _ in range(2):
+            list(pool.map(lambda pair: pair[0].flush(pair[1]), collections))
+    log(f"compactions begin: {[client.compact(name) for client, name in collections]}")
 
 
 def drop_all_and_recover(app: Application, operator: Operator, doomed_next: list[Part]) -> None:

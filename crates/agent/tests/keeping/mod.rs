@@ -12,6 +12,7 @@ mod pack_upkeep;
 mod packs;
 mod pair;
 mod proofs;
+mod replaced;
 mod replica;
 mod replica_rows;
 mod shards;

@@ -64,6 +64,14 @@ impl Request {
         matches!(self.objects, ObjectMode::Restore(_))
     }
 
+    /// Whether replaced segments and deleted indexes are left out. Their keys must go with them, so objects that are restored
+    /// for an existing store are complete. So are the keys for a bucket that stays as it is, except in a recovery: its members
+    /// make their keys without seeing the bucket.
+    pub(super) fn omits_replaced(&self) -> bool {
+        let removes_keys = self.changes.is_some() && (self.metadata.is_some() || self.shard.is_some());
+        removes_keys && (self.restores_objects() || self.operation() == Operation::Recover)
+    }
+
     /// The changes, if keys are written. Otherwise they only select the objects.
     pub(super) fn key_changes(&self) -> Option<&Changes> {
         self.metadata.as_ref().and(self.changes.as_ref())

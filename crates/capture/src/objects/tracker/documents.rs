@@ -2,7 +2,7 @@
 
 use eyrie_archive::Revision;
 use eyrie_milvus::object::may_change;
-use eyrie_milvus::{ObjectName, ObjectRef};
+use eyrie_milvus::{LossImpact, ObjectName, ObjectRef};
 
 use super::holes::UnnamedKind;
 use super::{IndexUpdate, ObjectTracker, PendingObject, State};
@@ -36,7 +36,11 @@ impl ObjectTracker {
             self.need(&object.path, open.since);
         }
         for object in change.added {
+            let replaced = (open.is_postponed && object.need != LossImpact::Required).then(|| object.path.clone());
             self.want(open.milvus, object, open.since);
+            if let Some(path) = replaced {
+                self.postpone(&path);
+            }
         }
         for file in self.lists.get(path).cloned().unwrap_or_default() {
             // a document of a later revision that was read before this one may list it, too
@@ -98,7 +102,10 @@ impl ObjectTracker {
                 trust: self.trust(&path),
                 ..PendingObject::new(document.milvus, name, from)
             };
-            return self.request(path, open);
+            self.request(path.clone(), open);
+            return if document.is_postponed {
+                self.postpone(&path)
+            };
         };
 
         let is_used = known.is_used;

@@ -10,7 +10,8 @@
 //! While metadata is not understood, objects without a reference are requested too (`unexplained.rs`). So they are
 //! while a required object lies elsewhere (`elsewhere.rs`).
 //!
-//! A revision is recoverable if no object that it references is waiting, being copied, or copied but not recorded. A
+//! A revision is recoverable if no object that it references is waiting, being copied, or copied but not recorded. Objects
+//! that Milvus had replaced before the tracking began do not count, and are copied last. A
 //! missing object makes exactly the revisions unrecoverable that need it; where these are not known exactly, it may be
 //! more, never fewer.
 //!
@@ -92,7 +93,7 @@ pub struct ObjectTracker {
     /// References that were written again while their object was being copied; they are compared afterwards.
     rewritten: Vec<(usize, ObjectRef, Revision)>,
     absences: Absences,
-    /// Missing objects that are being tried again.
+    /// Objects that delay no revision, but the end of a run: missing ones that are being tried again, and postponed ones.
     retrying: PagedSet<String>,
     /// Whether objects that the index marks as in use without a reference still have to be released. This waits until
     /// all initial documents are read.
@@ -120,11 +121,16 @@ impl ObjectTracker {
 
         let all = std::mem::take(&mut self.milvus);
         for (milvus, references) in all.iter().enumerate() {
+            let in_use = references.find_dropped_in_use();
             for object in references.iter() {
+                let replaced = references.is_replaced(&object, &in_use).then(|| object.path.clone());
                 if history == History::AfterGap && is_written_again(&object.path) && self.holds(&object.path) {
                     self.open_up(milvus, object, at);
                 } else if is_first || !is_replaced_log(&object) || self.holds(&object.path) {
                     self.want(milvus, object, at);
+                }
+                if let Some(path) = replaced {
+                    self.postpone(&path);
                 }
             }
         }

@@ -6,7 +6,7 @@
 
 use eyrie_archive::{Catalog, Index, Revision};
 use eyrie_milvus::ids::TaskId;
-use eyrie_milvus::{LossImpact, ObjectName, ObjectRef, References};
+use eyrie_milvus::{DroppedInUse, LossImpact, ObjectName, ObjectRef, References};
 use eyrie_paged::PagedSet;
 
 use super::known::Basis;
@@ -33,6 +33,8 @@ struct Comparison {
     milvus: usize,
     next: Option<ObjectName>,
     folders: Vec<String>,
+    /// For each Milvus; empty if the index was rebuilt, so that no object is postponed.
+    dropped_in_use: Vec<DroppedInUse>,
 }
 
 impl ObjectTracker {
@@ -121,7 +123,9 @@ impl ObjectTracker {
     /// Begins the comparison with the whole index.
     pub(crate) fn learn_all(&mut self, known: Known) {
         if let Some(partial) = &mut self.partial {
-            partial.comparison = Some(Comparison { known, milvus: 0, next: None, folders: Vec::new() });
+            let trusted = self.milvus.iter().filter(|_| partial.doubted_from.is_none());
+            let dropped_in_use = trusted.map(References::find_dropped_in_use).collect();
+            partial.comparison = Some(Comparison { known, milvus: 0, next: None, folders: Vec::new(), dropped_in_use });
         }
     }
 
@@ -159,8 +163,14 @@ impl ObjectTracker {
             // no revision has touched it, so it has been referenced since the first one
             if loaded.insert(object.path.clone()) {
                 self.take_entry(&mut comparison.known, &object.path);
-                if !is_replaced_log(&object) || self.holds(&object.path) {
+                let in_use = comparison.dropped_in_use.get(milvus);
+                let is_replaced = in_use.is_some_and(|in_use| self.milvus[milvus].is_replaced(&object, in_use));
+                let path = object.path.clone();
+                if !is_replaced_log(&object) || self.holds(&path) {
                     self.want(milvus, object, self.began_at);
+                }
+                if is_replaced {
+                    self.postpone(&path);
                 }
             }
         }

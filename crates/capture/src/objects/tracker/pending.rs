@@ -9,8 +9,16 @@ use serde::{Deserialize, Serialize};
 
 use super::{Before, Content, MISSES_UNTIL_LOST, ObjectTracker, Wanted, What};
 
-/// Whether it can wait, its first revision, its path.
-pub(super) type CopyPriority = (bool, Revision, String);
+/// Its urgency, its first revision, its path.
+pub(super) type CopyPriority = (Urgency, Revision, String);
+
+/// The order of copies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum Urgency {
+    Urgent,
+    Usual,
+    Postponed,
+}
 
 /// A referenced object that is not recorded yet, or that is compared with the source again.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -33,8 +41,10 @@ pub(super) struct PendingObject {
     pub(super) state: State,
     /// Whether revisions from `since` on wait for it.
     pub(super) is_holding: bool,
-    /// Not found, and the newest revision does not need it.
+    /// Not found or postponed, and the newest revision does not need it.
     pub(super) is_passed_over: bool,
+    /// Milvus had replaced it before it was requested. It is copied after all others, and no revision waits for it.
+    pub(super) is_postponed: bool,
     pub(super) trust: Trust,
     /// Number of "not found" results.
     pub(super) misses: u32,
@@ -76,6 +86,7 @@ impl PendingObject {
             state: State::Waiting,
             is_holding: false,
             is_passed_over: false,
+            is_postponed: false,
             trust: Trust::None,
             misses: 0,
         }
@@ -96,7 +107,14 @@ impl PendingObject {
     }
 
     pub(super) fn turn(&self, path: &str) -> CopyPriority {
-        (!self.name.is_urgent(), self.since, path.to_owned())
+        let urgency = if self.is_postponed {
+            Urgency::Postponed
+        } else if self.name.is_urgent() {
+            Urgency::Urgent
+        } else {
+            Urgency::Usual
+        };
+        (urgency, self.since, path.to_owned())
     }
 }
 
@@ -196,7 +214,7 @@ impl ObjectTracker {
 
     /// Requests an object; revisions from its first one on wait for it.
     pub(super) fn request(&mut self, path: String, open: PendingObject) {
-        let open = PendingObject { is_holding: true, is_passed_over: false, misses: 0, ..open };
+        let open = PendingObject { is_holding: true, is_passed_over: false, is_postponed: false, misses: 0, ..open };
         self.hold(open.since);
         if open.state == State::Waiting {
             self.queue.insert(open.turn(&path));
@@ -207,7 +225,21 @@ impl ObjectTracker {
         self.open.insert(path, open);
     }
 
-    /// Requests a missing object again, for the revisions from `since` on.
+    /// Lets revisions proceed without a replaced object that was just requested, unless the archive knows its name.
+    pub(super) fn postpone(&mut self, path: &str) {
+        let is_known = self.recorded.contains_key(path) || self.absences.objects.contains_key(path);
+        let is_new = |open: &&mut PendingObject| open.state == State::Waiting && !open.was_needed && !is_known;
+        let Some(open) = self.open.get_mut(path).filter(is_new) else { return };
+
+        self.queue.remove(&open.turn(path));
+        open.is_postponed = true;
+        open.is_passed_over = true;
+        self.queue.insert(open.turn(path));
+        self.stop_holding(path);
+        self.retrying.insert(path.to_owned());
+    }
+
+    /// Requests a missing or postponed object again, for the revisions from `since` on.
     pub(super) fn restart(&mut self, path: &str, since: Revision) {
         let Some(open) = self.remove(path) else { return };
         let state = if open.state == State::Missing { State::Waiting } else { open.state };

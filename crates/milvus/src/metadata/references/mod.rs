@@ -18,6 +18,7 @@ mod documents;
 pub(crate) mod named;
 mod need;
 mod referrer;
+mod replaced;
 mod values;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +29,8 @@ use thiserror::Error;
 
 use self::documents::Documents;
 use self::referrer::Referrer;
+pub use self::replaced::DroppedInUse;
+use self::replaced::Lineage;
 use crate::data::documents::Holds;
 use crate::data::object::{ObjectClass, ObjectName, ObjectRoot};
 use crate::ids::{BuildId, CollectionId, IndexId, SegmentPath};
@@ -53,6 +56,7 @@ pub struct References {
     indexes: BTreeMap<(CollectionId, IndexId), bool>,
     /// The same for each build, with its index.
     builds: PagedMap<(SegmentPath, BuildId), (IndexId, bool)>,
+    lineage: Lineage,
     documents: Documents,
     /// Segments whose files are listed by a manifest, so that their log IDs do not name objects.
     manifests: BTreeMap<SegmentPath, InFolder>,
@@ -180,6 +184,7 @@ impl References {
             segments: PagedMap::new(),
             indexes: BTreeMap::new(),
             builds: PagedMap::new(),
+            lineage: Lineage::default(),
             documents: Documents::default(),
             manifests: BTreeMap::new(),
             snapshots: BTreeMap::new(),

@@ -14,6 +14,7 @@ impl References {
     /// The objects referenced by a value; also records the state on which other keys' objects depend.
     pub(super) fn read(&mut self, key: &Key, value: &[u8]) -> Result<Vec<(ObjectName, Option<u64>)>, UnparsedKey> {
         if !names_objects(key) {
+            self.lineage.put_other(key, value);
             return Ok(Vec::new());
         }
         let decoded = Value::decode(key, value)?;
@@ -31,6 +32,7 @@ impl References {
                 }
                 let named = of_segment(*path, &segment, at).map_err(unparsed)?;
                 self.segments.insert(*path, SegmentState::from_number(segment.state));
+                self.lineage.put_segment(*path, &segment);
                 let in_folder = if segment.storage_version < 3 { InFolder::Rows } else { InFolder::All };
                 match named.iter().any(|(name, _)| name.is_document()) {
                     true => self.manifests.insert(*path, in_folder),
@@ -48,6 +50,7 @@ impl References {
             (Key::SegmentIndex(path, build), Value::SegmentIndex(index)) => {
                 let named = of_index(*path, *build, &index).map_err(unparsed)?;
                 self.builds.insert((*path, *build), (IndexId(index.index_id), !index.deleted));
+                self.lineage.put_build(*path, *build, &index);
                 Ok(named)
             }
             (Key::FieldIndex(collection, index), Value::FieldIndex(field_index)) => {
@@ -80,6 +83,7 @@ impl References {
 
     /// Removes the state on which other keys' objects depend.
     pub(super) fn forget(&mut self, key: &Key) {
+        self.lineage.forget(key);
         match key {
             Key::Segment(path) => {
                 self.segments.remove(path);

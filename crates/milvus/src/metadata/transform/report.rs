@@ -134,7 +134,7 @@ impl ChangeReason {
                  primary, and accepts writes. An earlier standby may have later rows; for a new standby, set up \
                  replication again"
             }
-            ChangeReason::ObjectsGone => "dropped segments and deleted indexes with missing objects were omitted",
+            ChangeReason::ObjectsGone => "replaced segments and deleted indexes were omitted",
             ChangeReason::Rebuild => "indexes and statistics without files were reset; Milvus builds them again",
             ChangeReason::RowsRemoved => "segments are dropped: a later truncate or drop has removed their rows",
             ChangeReason::Import => "import tasks were omitted",

@@ -1,6 +1,7 @@
 //! Decides for each object of a point in time whether it is copied, exists already, or is lost.
 //!
 //! ```text
+//! Milvus has replaced it, and would only delete it ────────────▶ left out, with its keys
 //! target has the archived content ─────────────────────────────▶ present
 //! archived content is missing, short, damaged or doubtful,
 //!     and the target has an object that is not cut off ────────▶ kept, not verified
@@ -137,10 +138,13 @@ impl Comparison<'_> {
         chosen: &mut ChosenObjects,
         reporter: &Reporter,
     ) -> Result<CopyPlan> {
-        let (wanted, owners) = milvus::wanted(self.instances, self.archived)?;
+        let (mut wanted, owners) = milvus::wanted(self.instances, self.archived)?;
         reporter.step("checking the bucket");
         let listing = objects::list_existing(self.target).await?;
         self.refuse_foreign(&listing, &wanted)?;
+        if self.request.omits_replaced() {
+            wanted.retain(|_, object| !object.is_replaced);
+        }
 
         chosen.owners = owners;
         chosen.existing = listing.objects.len() as u64;

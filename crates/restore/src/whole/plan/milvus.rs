@@ -28,7 +28,7 @@ use super::revisions;
 use super::rows::PlannedReplay;
 use crate::whole::live_keys::{Edit, LiveKeys, collisions};
 use crate::whole::object_findings::{Owner, Owners};
-use crate::whole::request::Changes;
+use crate::whole::request::{Changes, Request};
 use crate::whole::rows::ReplayKeys;
 
 /// A Milvus instance in the keys.
@@ -54,6 +54,8 @@ pub(super) struct WantedObject {
     pub(super) len: Option<u64>,
     /// Whether its collection is incomplete without it.
     pub(super) is_required: bool,
+    /// Whether Milvus would only delete it.
+    pub(super) is_replaced: bool,
     pub(super) owner: Owner,
 }
 
@@ -154,21 +156,24 @@ pub(super) fn wanted(found: &[MilvusInstance], archived: &ArchivedObjects<'_>) -
     let index = &archived.index;
     let (mut wanted, mut owners) = (WantedObjects::new(), Owners::default());
     let mut add = |path: SourcePath, object: WantedObject| match wanted.get_mut(&path) {
-        Some(known) if known.is_required && !object.is_required => {}
+        Some(known) if known.is_required && !object.is_required || object.is_replaced => {}
         Some(known) => *known = object,
         None => wanted.extend([(path, object)]),
     };
 
     for instance in found {
+        let Some(references) = &instance.references else { continue };
+        let in_use = references.find_dropped_in_use();
         let mut collections = BTreeMap::new();
-        for object in instance.references.iter().flat_map(References::iter) {
+        for object in references.iter() {
             let owner = *collections.entry(object.collection).or_insert_with(|| owners.add(instance.owner_of(&object)));
             let is_required = object.is_irreplaceable();
+            let is_replaced = references.is_replaced(&object, &in_use);
+            let wanted = WantedObject { len: object.size, is_required, is_replaced, owner };
             if object.name.is_folder() {
-                let below = index.below(&object.path);
-                below.for_each(|entry| add(entry.source, WantedObject { len: None, is_required, owner }));
+                index.below(&object.path).for_each(|entry| add(entry.source, WantedObject { len: None, ..wanted }));
             } else if is_required || index.get(&object.path).is_some() {
-                add(SourcePath::new(object.path)?, WantedObject { len: object.size, is_required, owner });
+                add(SourcePath::new(object.path)?, wanted);
             }
         }
     }
@@ -180,11 +185,12 @@ pub(super) fn wanted(found: &[MilvusInstance], archived: &ArchivedObjects<'_>) -
         expected_path(&prefix, entry.source.as_str()).is_some_and(|path| wanted.contains_key(path.as_str()))
     };
     if has_doubt || references().any(References::may_use_other_folders) && archived.used().any(is_elsewhere) {
-        let object = WantedObject { len: None, is_required: true, owner: owners.add("Milvus".into()) };
+        let object =
+            WantedObject { len: None, is_required: true, is_replaced: false, owner: owners.add("Milvus".into()) };
         for entry in archived.used() {
             let nested = archived.name_of_nested(entry.source.as_str());
             if nested.is_none_or(|name| has_doubt && !wanted.contains_key(name)) {
-                wanted.get_or_insert_with(entry.source, || object);
+                wanted.get_or_insert_with(entry.source, || object).is_replaced = false;
             }
         }
     }
@@ -195,14 +201,19 @@ pub(super) fn wanted(found: &[MilvusInstance], archived: &ArchivedObjects<'_>) -
 pub(super) fn keys_to_remove(
     found: &[MilvusInstance],
     at: &ObjectRoot,
-    changes: Option<&Changes>,
+    request: &Request,
     exists: impl Fn(&ObjectRef) -> bool,
 ) -> Vec<KeysToRemove> {
     let of_instance = |found: &MilvusInstance| {
+        let references = found.references.as_ref()?;
         // With local storage, Milvus 2.6 would look for a packed index in its working directory.
-        let lacks_packed = at.is_folder() && !runs_release_3(&found.layout, changes);
-        let is_found = |object: &ObjectRef| exists(object) && !(lacks_packed && is_packed_index(&object.path));
-        found.references.as_ref().map(|all| KeysToRemove::of(all, is_found))
+        let lacks_packed = at.is_folder() && !runs_release_3(&found.layout, request.changes.as_ref());
+        let in_use = request.omits_replaced().then(|| references.find_dropped_in_use());
+        let is_omitted = |object: &ObjectRef| {
+            lacks_packed && is_packed_index(&object.path)
+                || in_use.as_ref().is_some_and(|in_use| references.is_replaced(object, in_use))
+        };
+        Some(KeysToRemove::of(references, |object| exists(object) && !is_omitted(object)))
     };
     found.iter().map(of_instance).map(Option::unwrap_or_default).collect()
 }

@@ -91,8 +91,7 @@ impl<'p> Planner<'p> {
     /// The keys to remove from each instance, for the objects that the bucket will have. Warns of what is missing.
     fn adapt_to_objects(&mut self, comparison: &Comparison<'_>, will_have: impl Fn(&str) -> bool) -> Vec<KeysToRemove> {
         let Comparison { instances, target, request, .. } = *comparison;
-        let keys =
-            milvus::keys_to_remove(instances, &target.at, request.changes.as_ref(), |object| will_have(&object.path));
+        let keys = milvus::keys_to_remove(instances, &target.at, request, |object| will_have(&object.path));
         self.warn_of_missing_indexes(instances, &keys);
         self.warnings.extend(instances.iter().flat_map(|instance| instance.snapshots.list_incomplete(&will_have)));
         keys

@@ -49,7 +49,7 @@ impl Planner<'_> {
             let exists = |object: &ObjectRef| object.need == LossImpact::Required;
             let chosen = ChosenObjects {
                 plan: Some(ObjectsPlan { wanted: required, ..target.describe() }),
-                keys_to_remove: milvus::keys_to_remove(&found, &target.at, request.changes.as_ref(), exists),
+                keys_to_remove: milvus::keys_to_remove(&found, &target.at, request, exists),
                 is_unchecked: true,
                 target: Some(target),
                 ..ChosenObjects::default()
