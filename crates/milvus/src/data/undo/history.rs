@@ -256,8 +256,24 @@ impl KeyHistory {
         self.0.iter().map(|change| change.time).max().unwrap_or_default()
     }
 
-    /// The times of its first and last write that are undone. A write between them that stays ends the way back.
+    /// The times of its first and last write that are undone. Unless new rows are removed, the write that gave a new key its
+    /// row stays, so that the row comes back if the period has also deleted or overwritten it.
     fn find_period(&self, rules: &Rules) -> Option<RangeInclusive<HybridTs>> {
+        let selected = self.find_selected(rules)?;
+        let is_new = || self.list_rows(&|time| (rules.expired_at_start..*selected.start()).contains(&time)).is_empty();
+        if rules.removes_inserts || selected.start() == selected.end() || !is_new() {
+            return Some(selected);
+        }
+
+        let writes = || self.0.iter().filter(|change| selected.contains(&change.time) && rules.selects(change.time));
+        let creation = writes().filter(|change| change.row.is_some()).map(|change| change.time).min();
+        let next =
+            creation.and_then(|creation| writes().map(|change| change.time).filter(|time| *time > creation).min());
+        Some(next.unwrap_or(*selected.start())..=*selected.end())
+    }
+
+    /// The times of its first and last selected write. A write between them that stays ends the way back.
+    fn find_selected(&self, rules: &Rules) -> Option<RangeInclusive<HybridTs>> {
         let times = || self.0.iter().map(|change| change.time).filter(|time| rules.selects(*time));
         let last = times().max()?;
         let first = times().min()?;

@@ -90,6 +90,17 @@ fn a_new_row_is_removed_only_on_request_even_if_another_partition_has_its_key() 
 }
 
 #[test]
+fn a_new_row_that_the_period_has_also_deleted_or_overwritten_comes_back() {
+    let with_inserts = Rules { removes_inserts: true, ..rules() };
+    let deleted = history(&[(110, ALL, 0), (120, 1, 7), (150, ALL, 0)]);
+    assert_eq!(deleted.judge(&rules()), Some((Effect::Deleted, Fate::Restore)));
+    assert_eq!((steps(&deleted, &rules()), steps(&deleted, &with_inserts)), (vec![(1, 7)], vec![]));
+
+    let overwritten = history(&[(120, 1, 7), (150, 1, 8)]);
+    assert_eq!((steps(&overwritten, &rules()), steps(&overwritten, &with_inserts)), (vec![(1, 7)], vec![(1, 0)]));
+}
+
+#[test]
 fn a_moved_row_returns_to_its_partition() {
     assert_eq!(steps(&history(&[(10, 1, 7), (150, ALL, 0), (151, 2, 8)]), &rules()), [(1, 7), (2, 0)]);
 }
