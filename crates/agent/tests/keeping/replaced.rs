@@ -32,15 +32,11 @@ impl Scene {
         for name in [REPLACED, LIVE] {
             milvus.put(name, "rows").await.unwrap();
         }
-        let mut references = references_to(1..=1);
-        references.put(b"by-dev/meta/datacoord-meta/binlog/1/2/1/100", &logs_of(100, 7..=7));
-        references.put(SEGMENT_KEY.as_bytes(), &describe_segment(DROPPED));
 
         let mut sample = Sample::open(1).await;
         sample.full(REVISION.0).await;
         let writer = Writer::join(&sample.bucket, &OpenOptions::default()).await.unwrap();
-        let mut tracker = ObjectTracker::new(vec![references], Known::of(&Index::new(), writer.catalog()));
-        tracker.begin(REVISION, History::AfterGap);
+        let tracker = begin_tracker(&writer, REVISION, DROPPED);
         Self { writer, mirror: Mirror::new(tracker, milvus, sample.bucket.clone(), Recipients::none(), 1) }
     }
 
@@ -53,6 +49,15 @@ impl Scene {
         assert!(self.mirror.tracker().holds(expected));
         self.mirror.tracker().mirrored_to()
     }
+}
+
+fn begin_tracker(writer: &Writer, at: Revision, state: i32) -> ObjectTracker {
+    let mut references = references_to(1..=1);
+    references.put(b"by-dev/meta/datacoord-meta/binlog/1/2/1/100", &logs_of(100, 7..=7));
+    references.put(SEGMENT_KEY.as_bytes(), &describe_segment(state));
+    let mut tracker = ObjectTracker::new(vec![references], Known::of(&Index::new(), writer.catalog()));
+    tracker.begin(at, History::AfterGap);
+    tracker
 }
 
 fn describe_segment(state: i32) -> Vec<u8> {
@@ -83,4 +88,15 @@ async fn a_revision_that_needs_a_replaced_object_again_waits_for_it() {
 
     assert_eq!(scene.copy(LIVE).await, REVISION);
     assert_eq!(scene.copy(REPLACED).await, revision);
+}
+
+#[tokio::test]
+async fn revisions_before_a_gap_wait_for_an_object_that_was_replaced_during_the_gap() {
+    let mut scene = Scene::new().await;
+    let before_gap = Revision(5);
+    let earlier = begin_tracker(&scene.writer, before_gap, FLUSHED);
+    scene.mirror.tracker().adopt(earlier);
+
+    assert_eq!(scene.copy(REPLACED).await, before_gap.before());
+    assert_eq!(scene.copy(LIVE).await, REVISION);
 }

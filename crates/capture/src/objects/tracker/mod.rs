@@ -190,13 +190,17 @@ impl ObjectTracker {
     }
 
     /// Takes over from an earlier tracker after a gap: unrecorded objects of older revisions stay requested.
-    pub(crate) fn adopt(&mut self, old: ObjectTracker) {
+    pub fn adopt(&mut self, old: ObjectTracker) {
         if let Some(since) = old.unexplained.first_waiting() {
             self.await_full_listing(since);
         }
         for (path, open) in old.open.into_iter().filter(|(_, open)| open.is_holding) {
             if let Some(known) = self.open.get_mut(&path) {
                 known.was_needed |= open.was_needed;
+                if known.is_postponed && open.was_needed {
+                    known.needed_until = open.last_needed().or(Some(old.now));
+                    self.restart(&path, open.since);
+                }
                 self.hold_since(&path, open.since);
             } else if !self.is_marked_used(&path) {
                 let until = open.until.or(Some(old.now));
