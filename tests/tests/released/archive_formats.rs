@@ -148,6 +148,11 @@ fn ls_prints_what_sha256sum_gives_for_large_objects_of_a_new_encrypted_archive()
         let sha256 = std::str::from_utf8(&printed)?.get(..64).context("sha256sum printed no hash")?;
         ensure!(event["sha256"] == sha256 && event["blake3"].is_string(), "{event}");
     }
+
+    ensure!(count_hashes(&milvus, "--no-read")? == [0, 2]);
+    std::fs::remove_dir_all(milvus.path("archive/objects"))?;
+    let listed = milvus.backup("ls -w json --identity key")?;
+    ensure!(listed.code == 1 && listed.text.contains("could not be read"), "{listed:?}");
     Ok(())
 }
 

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use eyrie_agent::assessment::quote;
 use eyrie_archive::{Completeness, Entry, HashKind, Sha256, Verdict};
 use eyrie_repository::Result;
+use eyrie_repository::archive::download::is_damage;
 use eyrie_repository::archive::point_objects::PointObjects;
 use eyrie_repository::wording::plural;
 use eyrie_text::{byte_size, command};
@@ -16,7 +17,9 @@ use crate::output::out;
 use crate::progress;
 
 #[derive(clap::Args)]
-#[command(after_help = "Exit code: 0 listed, 1 the list may be incomplete, 2 nothing was listed.")]
+#[command(
+    after_help = "Exit code: 0 listed, 1 the list may be incomplete or an object is damaged, 2 nothing was listed."
+)]
 pub(super) struct Ls {
     /// List only objects whose names begin with this prefix
     #[arg(value_name = "PREFIX", default_value = "", hide_default_value = true)]
@@ -47,17 +50,17 @@ impl Ls {
         let reads = self.point.output == Output::Json && !self.no_read;
         let entries = objects.entries().filter(|entry| entry.source.as_str().starts_with(&self.prefix));
         let mut first_failure = None;
+        let mut has_damage = false;
         let print = |entry: Entry, sha256: Result<Option<Sha256>>| {
             count += 1;
             bytes += entry.len;
-            let sha256 = sha256.unwrap_or_else(|error| {
-                first_failure.get_or_insert(error);
-                None
-            });
+            let error = sha256.as_ref().err().map(|error| error.what().to_string());
+            has_damage |= sha256.as_ref().is_err_and(is_damage);
+            first_failure = first_failure.take().or_else(|| error.clone());
             match self.point.output {
                 Output::Json => progress::json(&json!({
                     "event": "object", "name": entry.source, "len": entry.len,
-                    "sha256": sha256, "blake3": entry.hash.hex_if(HashKind::Blake3),
+                    "sha256": sha256.unwrap_or_default(), "blake3": entry.hash.hex_if(HashKind::Blake3), "error": error,
                 })),
                 Output::Text => out(&format!("{:>12}  {}\n", entry.len, entry.source)),
             }
@@ -65,7 +68,7 @@ impl Ls {
         objects.visit_with_sha256(entries, reads, print).await;
 
         if let Some(error) = first_failure {
-            eprintln!("warning: `sha256` is null for the objects that could not be read: {}", error.what());
+            eprintln!("warning: `sha256` is null for the objects that could not be read: {error}");
         }
 
         let verdict = &objects.verdict;
@@ -80,7 +83,7 @@ impl Ls {
                 byte_size(bytes)
             ),
         }
-        Ok(if verdict.state == Completeness::Complete { DONE } else { FAILED })
+        Ok(if verdict.state == Completeness::Complete && !has_damage { DONE } else { FAILED })
     }
 }
 
