@@ -53,6 +53,7 @@ fn each_recipient_can_restore_and_no_other_key() -> Result<()> {
     milvus.config["recipients"] = json!(recipients);
     milvus.replay_with_backups()?;
     milvus.backup("drill --identity first")?;
+    let segments = milvus.read_segments()?;
     milvus.lose_all()?;
 
     for flags in ["", "--identity other"] {
@@ -62,9 +63,7 @@ fn each_recipient_can_restore_and_no_other_key() -> Result<()> {
     }
 
     milvus.restore("--identity second")?;
-    let rows = "milvus/bucket/files/insert_log";
-    ensure!(files(&milvus.path(rows))? == files(&milvus.path("lost").join(rows))?, "the files with the rows differ");
-    Ok(())
+    milvus.compare_row_files(&segments)
 }
 
 #[test]

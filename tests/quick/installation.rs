@@ -1,21 +1,35 @@
 //! A recording of Milvus in a folder, with a running store and the configuration of a backup.
 
-use std::path::PathBuf;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use eyrie_tests::backup::{Backup, Tail};
 use eyrie_tests::binaries::{Program, source_dir};
-use eyrie_tests::files::unpack;
+use eyrie_tests::files::{files, unpack};
 use eyrie_tests::place::Place;
 use eyrie_tests::revisions::{FIRST_COLLECTION, put_revisions};
 use eyrie_tests::store::{Setup, Store, bounded};
+use prost::Message;
 use serde_json::{Value, json};
 
 /// The recording with a wrong delete and a wrong upsert. It also has the archive and the store of that time.
 pub(crate) const MISTAKE: &str = "2.3.5-mistake";
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
+/// The protobuf number of that state of a segment.
+const DROPPED: i32 = 6;
+
+#[derive(Message)]
+struct SegmentInfo {
+    #[prost(int64, tag = "1")]
+    id: i64,
+    #[prost(int32, tag = "6")]
+    state: i32,
+}
 
 pub(crate) struct Installation {
     pub(crate) store: Store,
@@ -73,6 +87,35 @@ impl Installation {
         Ok(())
     }
 
+    /// The ID of each segment in the store, and whether it is dropped.
+    pub(crate) fn read_segments(&self) -> Result<BTreeMap<i64, bool>> {
+        let output = self.store.ctl(&["get", "--prefix", "by-dev/meta/datacoord-meta/s/", "-w", "json"])?;
+        let response: Value = serde_json::from_slice(&output.stdout)?;
+        let read = |pair: &Value| {
+            let segment = SegmentInfo::decode(&*STANDARD.decode(pair["value"].as_str().context("a value")?)?)?;
+            Ok((segment.id, segment.state == DROPPED))
+        };
+        response["kvs"].as_array().context("no segments")?.iter().map(read).collect()
+    }
+
+    /// After a restore, the store has all segments of `lost` that were not dropped, and the bucket has the lost files with the
+    /// rows of exactly the store's segments.
+    pub(crate) fn compare_row_files(&self, lost: &BTreeMap<i64, bool>) -> Result<()> {
+        let restored = self.read_segments()?;
+        let lacking = lost.iter().find(|(id, is_dropped)| !**is_dropped && !restored.contains_key(id));
+        ensure!(lacking.is_none(), "the store lacks the segment {lacking:?}");
+
+        let mut expected = read_row_files(&self.path("lost/milvus"))?;
+        expected.retain(|path, _| {
+            path.split('/').nth(2).is_some_and(|id| restored.keys().any(|own| own.to_string() == id))
+        });
+        ensure!(
+            !expected.is_empty() && read_row_files(&self.path("milvus"))? == expected,
+            "the files with the rows differ"
+        );
+        Ok(())
+    }
+
     /// Restores to the places of the lost data, and starts the store. Returns the report.
     pub(crate) fn restore(&mut self, flags: &str) -> Result<Value> {
         let report = self.event(&format!("restore --data-dir eyrie-store/data {flags}"), "done")?;
@@ -127,4 +170,10 @@ impl Installation {
         program.environment(vec![("EYRIE_CONFIG".into(), file.display().to_string())]);
         Ok(program)
     }
+}
+
+/// The files with rows, by their path from `insert_log` on. Milvus 3.0.0 expects them in a subfolder of its local storage.
+fn read_row_files(folder: &Path) -> Result<BTreeMap<String, Vec<u8>>> {
+    let all = files(folder)?.into_iter();
+    Ok(all.filter_map(|(path, content)| Some((path.split_once("insert_log/")?.1.to_owned(), content))).collect())
 }

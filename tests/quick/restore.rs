@@ -1,8 +1,5 @@
 //! A backup of what real releases of Milvus have written, the loss of everything else, and a restore.
 
-use std::collections::BTreeMap;
-use std::path::Path;
-
 use anyhow::{Context, Result, ensure};
 use eyrie_test_support::assert_says;
 use eyrie_tests::files::files;
@@ -121,12 +118,12 @@ fn lose_and_restore(recording: &str) -> Result<()> {
     milvus.replay_with_backups()?;
     milvus.backup("check --max-row-age 1m")?;
     let collections = read_collections(&milvus)?;
+    let segments = milvus.read_segments()?;
     milvus.lose_all()?;
 
     let report = milvus.restore("")?;
     assert_eq!(read_collections(&milvus)?, collections);
-    let lost = read_row_files(&milvus.path("lost/milvus"))?;
-    ensure!(!lost.is_empty() && read_row_files(&milvus.path("milvus"))? == lost, "the files with the rows differ");
+    milvus.compare_row_files(&segments)?;
 
     // Ten inserts, five upserts and three deletes were not flushed.
     let writes = |name| json!({"collection": name, "inserts": 15, "deletes": 8});
@@ -154,10 +151,4 @@ fn read_collections(milvus: &Installation) -> Result<Vec<Value>> {
         pairs.extend(response["kvs"].as_array().context(class)?.iter().map(|pair| json!([pair["key"], pair["value"]])));
     }
     Ok(pairs)
-}
-
-/// The files with rows, by their path from `insert_log` on. Milvus 3.0.0 expects them in a subfolder of its local storage.
-fn read_row_files(folder: &Path) -> Result<BTreeMap<String, Vec<u8>>> {
-    let all = files(folder)?.into_iter();
-    Ok(all.filter_map(|(path, content)| Some((path.split_once("insert_log/")?.1.to_owned(), content))).collect())
 }

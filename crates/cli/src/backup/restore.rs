@@ -118,7 +118,7 @@ struct MetadataFlags {
     /// restore only if that version can read the keys
     #[arg(long, hide_short_help = true, value_name = "VERSION")]
     for_milvus: Option<Option<NamedRelease>>,
-    /// Restore keys unmodified and all objects, including stale sessions, queue positions and replaced segments
+    /// Restore keys unmodified and all archived objects, including stale sessions, queue positions and replaced segments
     #[arg(long, hide_short_help = true, conflicts_with_all = ["for_milvus", "to_root_path", "keep_queue", "QueueFlags"])]
     verbatim: bool,
     /// New etcd.rootPath of Milvus

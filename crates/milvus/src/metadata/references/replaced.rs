@@ -2,6 +2,7 @@
 //!
 //! Milvus still uses a dropped segment
 //! - in place of the result of its compaction, until that is visible and has its indexes;
+//! - in place of a result whose older sources are loaded for another result, so that no row is served twice;
 //! - to skip the segment's rows in the queue, until the channel's checkpoint has passed them;
 //! - for a compaction or an import that has not ended;
 //! - for a snapshot. Its objects are then [required](LossImpact::Required).
@@ -50,6 +51,12 @@ struct Origin {
 enum RowSource {
     Queue { channel: String, newest_ts: u64 },
     Compaction(Vec<SegmentId>),
+}
+
+struct CompactionResult {
+    path: SegmentPath,
+    inputs: Vec<SegmentPath>,
+    is_unpublished: bool,
 }
 
 /// The dropped segments that Milvus still uses at one revision.
@@ -135,15 +142,22 @@ impl References {
     /// Visits all segments.
     pub fn find_dropped_in_use(&self) -> DroppedInUse {
         let mut in_use: BTreeSet<SegmentPath> = self.lineage.compactions.values().flatten().copied().collect();
-        let mut stand_ins = BTreeSet::new();
-        for (path, origin) in self.lineage.segments.iter() {
-            if self.segments.get(&path) != Some(SegmentState::Dropped) {
-                self.add_stand_ins(path, &origin, &mut stand_ins);
-            } else if origin.is_importing || self.lineage.has_rows_in_queue(&origin) {
-                in_use.insert(path);
+        let mut segments = self.lineage.segments.iter().peekable();
+        while let Some(&(first, _)) = segments.peek() {
+            let mut results = Vec::new();
+            while let Some((path, origin)) =
+                segments.next_if(|(path, _)| *path == SegmentPath { segment: path.segment, ..first })
+            {
+                if !self.is_live(&path) && (origin.is_importing || self.lineage.has_rows_in_queue(&origin)) {
+                    in_use.insert(path);
+                }
+                if let RowSource::Compaction(ids) = origin.source {
+                    let inputs = ids.into_iter().map(|segment| SegmentPath { segment, ..path }).collect();
+                    results.push(CompactionResult { path, inputs, is_unpublished: origin.is_unpublished });
+                }
             }
+            in_use.extend(self.find_stand_ins(&results));
         }
-        in_use.append(&mut stand_ins);
         DroppedInUse(in_use)
     }
 
@@ -161,26 +175,35 @@ impl References {
         is_unused && self.doubt().is_none()
     }
 
-    /// Adds the segments that Milvus loads in place of this one, and those that it loads in their place.
-    fn add_stand_ins(&self, path: SegmentPath, origin: &Origin, stand_ins: &mut BTreeSet<SegmentPath>) {
-        let mut unvisited = self.list_stand_ins(path, origin);
-        while let Some((input, origin)) = unvisited.pop() {
-            if stand_ins.insert(input) {
-                unvisited.extend(self.list_stand_ins(input, &origin));
+    /// The segments that Milvus loads in place of the results of one partition, or looks at on its way to those.
+    fn find_stand_ins(&self, results: &[CompactionResult]) -> BTreeSet<SegmentPath> {
+        let mut stand_ins = BTreeSet::new();
+        // the results that have rows of a loaded segment
+        let mut overlapping = BTreeSet::new();
+        loop {
+            let found_before = stand_ins.len() + overlapping.len();
+            for result in results {
+                let is_loaded = |path: &SegmentPath| stand_ins.contains(path) || self.is_live(path);
+                if result.inputs.iter().any(|input| overlapping.contains(input) || is_loaded(input)) {
+                    overlapping.insert(result.path);
+                }
+                if is_loaded(&result.path) && (overlapping.contains(&result.path) || self.needs_inputs(result)) {
+                    stand_ins.extend(&result.inputs);
+                }
+            }
+            if stand_ins.len() + overlapping.len() == found_before {
+                return stand_ins;
             }
         }
     }
 
-    fn list_stand_ins(&self, path: SegmentPath, origin: &Origin) -> Vec<(SegmentPath, Origin)> {
-        let RowSource::Compaction(ids) = &origin.source else { return Vec::new() };
-        if !origin.is_unpublished && self.has_all_indexes(path) {
-            return Vec::new();
-        }
+    fn needs_inputs(&self, result: &CompactionResult) -> bool {
+        let can_stand_in = |input| self.lineage.segments.read(input, |origin| origin.is_invisible) == Some(false);
+        result.is_unpublished || !self.has_all_indexes(result.path) && result.inputs.iter().all(can_stand_in)
+    }
 
-        let paths = ids.iter().map(|id| SegmentPath { segment: *id, ..path });
-        let inputs: Vec<_> = paths.filter_map(|input| Some((input, self.lineage.segments.get(&input)?))).collect();
-        let can_stand_in = inputs.len() == ids.len() && inputs.iter().all(|(_, input)| !input.is_invisible);
-        if origin.is_unpublished || can_stand_in { inputs } else { Vec::new() }
+    fn is_live(&self, segment: &SegmentPath) -> bool {
+        self.segments.get(segment).is_some_and(|state| state != SegmentState::Dropped)
     }
 
     fn has_all_indexes(&self, segment: SegmentPath) -> bool {

@@ -106,6 +106,24 @@ fn sorted_sources_stay_until_the_merged_segment_has_its_index() {
     assert_eq!(scene.kept(), [1, 11, 12, 12, 20]);
 }
 
+/// Without the key of 21, Milvus would serve 11 and 12 for 20, and their rows again in 30.
+#[test]
+fn the_way_from_an_indexed_result_to_a_loaded_source_stays() {
+    let mut scene = Scene::new();
+    scene.segment(describe(21, DROPPED, &[11, 12]));
+    scene.segment(describe(22, DROPPED, &[]));
+    scene.segment(describe(30, FLUSHED, &[21, 22]));
+    scene.build(30, BUILD_FINISHED);
+    assert_eq!(scene.kept(), [20, 20, 30, 30]);
+
+    scene.build(20, 2);
+    assert_eq!(scene.kept(), [11, 11, 12, 12, 20, 21, 22, 30, 30]);
+
+    scene.build(20, BUILD_FINISHED);
+    scene.segment(describe(11, FLUSHED, &[1]));
+    assert_eq!(scene.kept(), [11, 11, 12, 12, 20, 20, 21, 22, 30, 30]);
+}
+
 #[test]
 fn sources_stay_until_their_result_is_published() {
     let mut scene = Scene::new();
