@@ -12,6 +12,7 @@ use eyrie_tests::backup::{Backup, Tail};
 use eyrie_tests::binaries::{Program, source_dir};
 use eyrie_tests::files::{files, unpack};
 use eyrie_tests::place::Place;
+use eyrie_tests::recorded_milvus::SegmentInfo;
 use eyrie_tests::revisions::{FIRST_COLLECTION, put_revisions};
 use eyrie_tests::store::{Setup, Store, bounded};
 use prost::Message;
@@ -20,16 +21,6 @@ use serde_json::{Value, json};
 /// The recording with a wrong delete and a wrong upsert. It also has the archive and the store of that time.
 pub(crate) const MISTAKE: &str = "2.3.5-mistake";
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
-/// The protobuf number of that state of a segment.
-const DROPPED: i32 = 6;
-
-#[derive(Message)]
-struct SegmentInfo {
-    #[prost(int64, tag = "1")]
-    id: i64,
-    #[prost(int32, tag = "6")]
-    state: i32,
-}
 
 pub(crate) struct Installation {
     pub(crate) store: Store,
@@ -93,7 +84,7 @@ impl Installation {
         let response: Value = serde_json::from_slice(&output.stdout)?;
         let read = |pair: &Value| {
             let segment = SegmentInfo::decode(&*STANDARD.decode(pair["value"].as_str().context("a value")?)?)?;
-            Ok((segment.id, segment.state == DROPPED))
+            Ok((segment.id, segment.is_dropped()))
         };
         response["kvs"].as_array().context("no segments")?.iter().map(read).collect()
     }

@@ -1,5 +1,6 @@
 //! The keys and objects of a stopped Milvus 2.3 with local storage.
 
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::Path;
 use std::process::Stdio;
@@ -7,8 +8,10 @@ use std::process::Stdio;
 use anyhow::{Context, Result, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use prost::Message;
 
 use crate::binaries::source_dir;
+use crate::files::files;
 use crate::store::Store;
 
 #[path = "../../crates/milvus/tests/common/escape.rs"]
@@ -16,9 +19,27 @@ mod escape;
 
 use escape::unescape;
 
+/// What the tests read of the value of a segment's key.
+#[derive(Message)]
+pub struct SegmentInfo {
+    /// The ID of the segment.
+    #[prost(int64, tag = "1")]
+    pub id: i64,
+    #[prost(int32, tag = "6")]
+    state: i32,
+}
+
+impl SegmentInfo {
+    /// Whether Milvus has dropped or replaced the segment.
+    pub fn is_dropped(&self) -> bool {
+        const DROPPED: i32 = 6;
+        self.state == DROPPED
+    }
+}
+
 /// Puts what a real Milvus was seen to keep: its keys, and files of the length of its objects.
 pub fn write(store: &Store, folder: &Path) -> Result<()> {
-    let text = std::fs::read_to_string(source_dir().join("../crates/milvus/tests/golden/v2_3.txt"))?;
+    let text = read_recording()?;
     let (keys, objects) = text.split_once("\nobjects\n").context("objects")?;
     let keys = keys.split_once("\nkeys\n").context("keys")?.1;
     let put = |line: &str| {
@@ -46,4 +67,20 @@ pub fn write(store: &Store, folder: &Path) -> Result<()> {
         std::fs::write(file, bytes)?;
     }
     Ok(())
+}
+
+/// The files in a folder, without those of the recording's dropped segments, most of which a restore leaves out.
+pub fn read_live_files(folder: &Path) -> Result<BTreeMap<String, Vec<u8>>> {
+    let mut live = files(folder)?;
+    let text = read_recording()?;
+    let pairs = text.lines().filter_map(|line| line.split_once(' '));
+    for (_, value) in pairs.filter(|(key, _)| key.contains("/datacoord-meta/s/")) {
+        let segment = SegmentInfo::decode(&unescape(value)[..])?;
+        live.retain(|name, _| !segment.is_dropped() || !name.contains(&format!("/{}/", segment.id)));
+    }
+    Ok(live)
+}
+
+fn read_recording() -> Result<String> {
+    Ok(std::fs::read_to_string(source_dir().join("../crates/milvus/tests/golden/v2_3.txt"))?)
 }

@@ -122,8 +122,8 @@ async fn renewals_go_on_during_long_transactions() -> Result<()> {
         async move { Ok(kv.txn(txn).await.map(drop)?) }
     };
 
-    // These two hold the lock of the state, unless they are split.
-    let count = op(RangeRequest { count_only: true, ..all_keys() });
+    // These two hold the lock of the state, unless they are split. A count visits the keys that were created after its revision.
+    let count = op(RangeRequest { count_only: true, revision: 2, ..all_keys() });
     let compare = compare_all(CompareResult::Equal, CompareTarget::Value, TargetUnion::Value("v".into()));
     assert_renewals_go_on(&store, |n| run(TxnRequest { success: vec![count.clone(); n], ..Default::default() }))
         .await?;

@@ -7,6 +7,7 @@ use anyhow::{Result, ensure};
 use eyrie_test_support::says;
 use eyrie_tests::binaries::Program;
 use eyrie_tests::files::files;
+use eyrie_tests::recorded_milvus::read_live_files;
 use eyrie_tests::runbook::{DATA_DIR, Machine, Queue, RESTORED, Runbook};
 
 /// The keys that a restore keeps unchanged with any queue.
@@ -147,9 +148,9 @@ fn machine_with_backup(program: &Program) -> Result<Machine> {
     Ok(machine)
 }
 
-/// The schemas and the objects.
+/// The schemas and the objects that Milvus needs.
 fn state(machine: &Machine) -> Result<(String, BTreeMap<String, Vec<u8>>)> {
-    Ok((pairs(machine, SCHEMAS)?, files(&machine.path("objects"))?))
+    Ok((pairs(machine, SCHEMAS)?, read_live_files(&machine.path("objects"))?))
 }
 
 /// The keys below a prefix and their values, in hexadecimal.

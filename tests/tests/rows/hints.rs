@@ -87,7 +87,7 @@ fn a_log_of_zeros_with_the_stated_size_is_missing_until_it_is_put_back() -> Resu
 
     scene.machine.run("cp -rT intact milvus/objects/stats_log")?;
     expect_complete(&scene)?;
-    scene.machine.run(&format!("diff -r intact/{INDEXED_ID} objects/stats_log/{INDEXED_ID}")).map(drop)
+    scene.machine.run(&format!("diff -r intact/{INDEXED_ID} all/stats_log/{INDEXED_ID}")).map(drop)
 }
 
 #[test]
@@ -126,16 +126,20 @@ fn an_index_that_the_archive_has_lost_is_built_again() -> Result<()> {
     Ok(())
 }
 
-/// Takes a backup, and restores every log from it. Returns the report.
+/// Takes a backup. Restores Milvus to `objects`, and also its replaced segments to `all`. Returns the first report.
 fn expect_complete(scene: &Scene) -> Result<String> {
     scene.backup("take")?;
     assert_says!(scene.backup("heal --dry-run")?, "nothing_to_heal");
     scene.backup("restore --data-dir checked --metadata-only --empty-queue --dry-run")?;
 
     let report = scene.backup("restore --data-dir new --to-bucket ./objects --empty-queue")?;
-    for folder in [format!("objects/insert_log/{INDEXED_ID}"), format!("objects/delta_log/{INDEXED_ID}/-1")] {
-        scene.machine.run(&format!("diff -r {folder} milvus/{folder}"))?;
+    scene.backup("restore --objects-only --to-bucket ./all")?;
+    for folder in [format!("insert_log/{INDEXED_ID}"), format!("delta_log/{INDEXED_ID}/-1")] {
+        scene.machine.run(&format!("diff -r all/{folder} milvus/objects/{folder}"))?;
     }
+    scene.machine.run(&format!(
+        "cd objects && for kept in insert_log/{INDEXED_ID}/*/*; do diff -r $kept ../all/$kept || exit; done"
+    ))?;
     Ok(report)
 }
 

@@ -162,7 +162,10 @@ fn objects_from_s3_are_found_although_the_configuration_names_local_storage() ->
 
     scene.machine.run("sed -i 's|s3://a-bucket|/var/lib/local|' eyrie.yaml")?;
     scene.backup("restore --data-dir new")?;
-    scene.machine.run("diff -r local/insert_log milvus/bucket/files/insert_log").map(drop)
+    scene
+        .machine
+        .run("cd local && for kept in insert_log/*/*/*; do diff -r $kept ../milvus/bucket/files/$kept || exit; done")
+        .map(drop)
 }
 
 #[test]

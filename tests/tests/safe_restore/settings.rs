@@ -3,8 +3,8 @@
 use anyhow::{Context, Result, ensure};
 use eyrie_test_support::{assert_says, phrase, says};
 use eyrie_tests::binaries::Program;
-use eyrie_tests::files::files;
 use eyrie_tests::moto::Moto;
+use eyrie_tests::recorded_milvus::read_live_files;
 use eyrie_tests::runbook::{DATA_DIR, Machine, RESTORED, find_store_command};
 
 const MILVUS_SETTINGS: &str = "\
@@ -15,7 +15,7 @@ dataCoord: {segment: {maxSize: 77}}
 #[test]
 fn an_empty_machine_gets_its_data_and_its_settings_without_their_secrets() -> Result<()> {
     let mut machine = start()?;
-    let objects = files(&machine.path("objects"))?;
+    let objects = read_live_files(&machine.path("objects"))?;
     machine.run("eyrie backup take")?;
     ensure!(!machine.try_run("grep -r 'maxSize' archive")?.0, "the settings are not encrypted");
     machine.stop()?;
@@ -26,7 +26,7 @@ fn an_empty_machine_gets_its_data_and_its_settings_without_their_secrets() -> Re
     let report = machine.run_expecting("eyrie recover --archive ./archive --yes", RESTORED)?;
     assert_says!(report, "key_is_found", "eyrie-backup.key");
     ensure!(report.contains("common.security.authorizationEnabled: true"), "{report}");
-    ensure!(files(&machine.path("objects"))? == objects, "the objects differ");
+    ensure!(read_live_files(&machine.path("objects"))? == objects, "the objects differ");
 
     let written = machine.run("cat eyrie-store/data-settings-*/user.yaml")?;
     ensure!(

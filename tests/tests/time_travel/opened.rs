@@ -9,6 +9,7 @@ use eyrie_tests::binaries::source_dir;
 use eyrie_tests::certificates::{Authority, Says};
 use eyrie_tests::client::Client;
 use eyrie_tests::files::files;
+use eyrie_tests::recorded_milvus::read_live_files;
 use eyrie_tests::{peers, recorded_milvus};
 
 use super::world::{PATIENCE, SECRET, World, has_all, output};
@@ -25,7 +26,7 @@ fn recorded() -> Result<World> {
 fn recorded_with_large_objects() -> Result<(World, String)> {
     let world = recorded()?;
     let names: Vec<_> =
-        files(&world.path("objects"))?.into_keys().filter(|name| name.starts_with("insert_log")).collect();
+        read_live_files(&world.path("objects"))?.into_keys().filter(|name| name.starts_with("insert_log")).collect();
     for (name, len) in names.iter().zip([300_000_u32, 3_000_000]) {
         std::fs::write(world.path("objects").join(name), (0..len).map(|at| (at % 251) as u8).collect::<Vec<_>>())?;
     }
@@ -53,7 +54,7 @@ fn heavy_calls_have_the_results_of_another_server_with_a_restore() -> Result<()>
     let other = world.s3(&["a-bucket"])?;
     world.run(&format!("take --recipient {}", world.keygen()?))?;
     // The other server must have Milvus's objects alone, without the records of the restore.
-    world.run("restore --identity key --objects-only --to-bucket ./restored")?;
+    world.run("restore --identity key --data-dir restored-store --to-bucket ./restored")?;
     std::fs::remove_dir_all(world.path("restored/eyrie-restored"))?;
     world.run("eyrie mirror ./restored s3://a-bucket/files")?;
     let expected = ask(&world, "calls", &other.endpoint())?;
@@ -134,7 +135,6 @@ fn heavy_kills_lose_no_write_and_the_promotion_continues() -> Result<()> {
         acknowledged.append(&mut writer.lines.lock().unwrap());
     }
     world.open(fast)?.event("promoted")?;
-    let archived = files(&world.path("archive/objects"))?.len();
     std::fs::remove_dir_all(world.path("archive"))?;
 
     let mut opened = world.open("--keep past")?;
@@ -145,7 +145,9 @@ fn heavy_kills_lose_no_write_and_the_promotion_continues() -> Result<()> {
             None => assert!(served.contains(&line), "lost: {line}"),
         }
     }
-    assert_eq!(served.lines().filter(|line| line.starts_with("get files/") && line.ends_with(']')).count(), archived);
+    for (name, content) in read_live_files(&world.path("objects"))? {
+        assert!(served.contains(&format!("get files/{name} [{} ", content.len())), "lost: {name}");
+    }
     has_all(&world.run("eyrie ctl get --prefix round/")?, &["round/0", "round/5"])?;
     ask(&world, "calls", S3)?;
     let served = ask(&world, "dump", S3)?;
@@ -159,7 +161,7 @@ fn heavy_kills_lose_no_write_and_the_promotion_continues() -> Result<()> {
 #[test]
 fn heavy_a_damaged_object_is_not_served() -> Result<()> {
     let (world, large) = recorded_with_large_objects()?;
-    let small = files(&world.path("objects"))?.pop_last().context("an object")?.0;
+    let small = read_live_files(&world.path("objects"))?.pop_last().context("an object")?.0;
     world.run("take")?;
     for (name, mut content) in files(&world.path("archive/objects"))? {
         if name.ends_with(&large) || name.ends_with(&small) {
