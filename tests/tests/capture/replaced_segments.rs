@@ -26,6 +26,8 @@ fn count_keys_of_replaced(milvus: &mut SmallMilvus, data_dir: &str) -> Result<us
 #[test]
 fn a_replaced_segment_is_left_out_with_its_keys() -> Result<()> {
     let mut milvus = backed_up_with_replaced()?;
+    let plan = milvus.backup_ok("restore --data-dir new --to-bucket ./new-objects --dry-run -v")?;
+    ensure!(plan.contains("left out: 2 of replaced segments"), "{plan}");
     let bucket = restore(&milvus, "")?;
 
     let restored: Vec<String> = files::files(&bucket)?.into_keys().collect();

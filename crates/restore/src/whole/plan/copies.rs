@@ -94,6 +94,8 @@ pub(super) struct CopyPlan {
     pub(super) is_bucket_missing: bool,
     /// Number of objects whose content the listing has shown.
     pub(super) unread: u64,
+    /// Number of objects that Milvus would only delete.
+    pub(super) left_out: u64,
     pub(super) warnings: Vec<Warning>,
     pub(super) notes: Vec<String>,
     /// The objects that would be copied although their hashes are lost.
@@ -142,6 +144,7 @@ impl Comparison<'_> {
         reporter.step("checking the bucket");
         let listing = objects::list_existing(self.target).await?;
         self.refuse_foreign(&listing, &wanted)?;
+        let with_replaced = wanted.len();
         if self.request.omits_replaced() {
             wanted.retain(|_, object| !object.is_replaced);
         }
@@ -149,7 +152,8 @@ impl Comparison<'_> {
         chosen.owners = owners;
         chosen.existing = listing.objects.len() as u64;
         chosen.receipts.clone_from(&listing.receipts);
-        let mut plan = CopyPlan { is_bucket_missing: listing.is_bucket_missing, ..CopyPlan::default() };
+        let left_out = (with_replaced - wanted.len()) as u64;
+        let mut plan = CopyPlan { is_bucket_missing: listing.is_bucket_missing, left_out, ..CopyPlan::default() };
         let wanted = self.own_share(wanted);
         let verified = self.read_receipts(&listing, &wanted, &mut plan.notes).await?;
 

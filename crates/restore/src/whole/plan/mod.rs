@@ -163,6 +163,8 @@ pub struct ObjectsPlan {
     pub present: u64,
     /// Those of them that were not read, because the bucket lists them as unchanged.
     pub unread: u64,
+    /// Objects of replaced segments and deleted indexes, which are left out. Each shard states the number for all shards.
+    pub replaced: u64,
     /// Whether the bucket does not exist, and is created.
     pub creates_bucket: bool,
 }
@@ -214,6 +216,10 @@ impl fmt::Display for RestorePlan {
             )?;
             if !objects.server.is_empty() {
                 writeln!(f, "    on the server {}", objects.server)?;
+            }
+            if objects.replaced > 0 {
+                let count = objects.replaced;
+                writeln!(f, "    left out: {count} of replaced segments and deleted indexes, which Milvus does not need")?;
             }
             if let Some(secs) = self.objects_secs.filter(|_| objects.copy > 0) {
                 writeln!(

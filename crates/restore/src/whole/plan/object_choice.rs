@@ -162,6 +162,7 @@ impl<'p> Planner<'p> {
             copy_bytes: self.steps.object_bytes,
             present: self.steps.present,
             unread: plan.unread,
+            replaced: plan.left_out,
             creates_bucket: plan.is_bucket_missing,
             ..target.describe()
         });
