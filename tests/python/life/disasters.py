@@ -127,8 +127,11 @@ def clean_up(app: Application, operator: Operator) -> None:
 
 
 def find_end_of_row_log(report: str) -> int | None:
-    """The time after which the restore has only flushed writes, if its report warns of such a time."""
-    warning = re.search(r"WARNING: the row log ends at (\S+Z)", report)
+    """The time after which the restore may have any part of the writes, if its report names such a time.
+
+    Either only flushed writes follow, or Milvus's clock had stopped, so that each shard ends at a write of its own.
+    """
+    warning = re.search(r"(?:WARNING: the row log ends at|Those up to) (\S+Z)", report)
     return round(datetime.fromisoformat(warning[1]).timestamp() * 1000) if warning else None
 
 
