@@ -33,7 +33,7 @@ fn run(input: &[u8]) -> bool {
 /// Files with every encoding of texts.
 fn corpus() -> Vec<Vec<u8>> {
     vec![
-        include_bytes!("../../crates/milvus/tests/version_3/texts.vx").to_vec(),
-        include_bytes!("../../crates/milvus/tests/version_3/plain.vx").to_vec(),
+        include_bytes!("../../crates/milvus/formats/tests/version_3/texts.vx").to_vec(),
+        include_bytes!("../../crates/milvus/formats/tests/version_3/plain.vx").to_vec(),
     ]
 }

@@ -36,6 +36,6 @@ fn corpus() -> Vec<Vec<u8>> {
     let deletes = b"\x02\x0441\x00\x02\x00";
     let texts = b"\x02\x1c102/_data/a.vx\xcc\x01\x02\x02\x12\x00";
     let full = [&MAGIC_AND_FORMAT[..], rows, deletes, b"\x00\x00", texts].concat();
-    let recorded = include_bytes!("../../crates/milvus/tests/version_3/sorted/200/_metadata/manifest-3.avro");
+    let recorded = include_bytes!("../../crates/milvus/formats/tests/version_3/sorted/200/_metadata/manifest-3.avro");
     vec![[&MAGIC_AND_FORMAT[..], &[0; 5]].concat(), full, recorded.to_vec()]
 }

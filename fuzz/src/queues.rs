@@ -13,7 +13,7 @@ use super::{Target, scratch_dir};
 
 macro_rules! fixture {
     ($name:literal) => {
-        ($name, include_bytes!(concat!("../../crates/message-queue/tests/fixtures/rocksdb-6.29.5/", $name)))
+        ($name, include_bytes!(concat!("../../crates/milvus/queues/tests/fixtures/rocksdb-6.29.5/", $name)))
     };
 }
 

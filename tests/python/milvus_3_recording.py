@@ -1,4 +1,4 @@
-"""Makes a new Milvus 3.0 write the fixtures in `crates/milvus/tests`. `version_3/README.md` there has the steps.
+"""Makes a new Milvus 3.0 write the fixtures in `crates/milvus/formats/tests`. `version_3/README.md` there has the steps.
 
 usage: milvus_3_recording.py MILVUS_HOST:PORT ETCD_HOST:PORT STAGE...
 """

@@ -14,7 +14,7 @@ use crate::binaries::source_dir;
 use crate::files::files;
 use crate::store::Store;
 
-#[path = "../../crates/milvus/tests/common/escape.rs"]
+#[path = "../../crates/milvus/formats/tests/common/escape.rs"]
 mod escape;
 
 use escape::unescape;
@@ -82,5 +82,5 @@ pub fn read_live_files(folder: &Path) -> Result<BTreeMap<String, Vec<u8>>> {
 }
 
 fn read_recording() -> Result<String> {
-    Ok(std::fs::read_to_string(source_dir().join("../crates/milvus/tests/golden/v2_3.txt"))?)
+    Ok(std::fs::read_to_string(source_dir().join("../crates/milvus/formats/tests/golden/v2_3.txt"))?)
 }

@@ -17,9 +17,9 @@ struct Layers {
     exports: &'static [(&'static str, &'static str)],
 }
 
-const SERVER: Layers = Layers { source: "crates/server/src", order: SERVER_ORDER, exports: SERVER_EXPORTS };
+const SERVER: Layers = Layers { source: "crates/store/server/src", order: SERVER_ORDER, exports: SERVER_EXPORTS };
 const REPOSITORY: Layers = Layers {
-    source: "crates/repository/src",
+    source: "crates/backup/archive/src",
     order: REPOSITORY_ORDER,
     exports: &[
         ("Archive", "archive"),
@@ -30,9 +30,9 @@ const REPOSITORY: Layers = Layers {
     ],
 };
 const CAPTURE: Layers =
-    Layers { source: "crates/capture/src", order: CAPTURE_ORDER, exports: &[("QueueRetention", "rows")] };
-const RESTORE: Layers = Layers { source: "crates/restore/src", order: RESTORE_ORDER, exports: &[] };
-const AGENT: Layers = Layers { source: "crates/agent/src", order: AGENT_ORDER, exports: &[] };
+    Layers { source: "crates/backup/capture/src", order: CAPTURE_ORDER, exports: &[("QueueRetention", "rows")] };
+const RESTORE: Layers = Layers { source: "crates/backup/restore/src", order: RESTORE_ORDER, exports: &[] };
+const AGENT: Layers = Layers { source: "crates/backup/agent/src", order: AGENT_ORDER, exports: &[] };
 
 const REPOSITORY_ORDER: &[&[&str]] = &[
     &["lib"],

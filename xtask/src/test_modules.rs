@@ -12,8 +12,10 @@ const HELPERS: &str = "common";
 
 /// Checks the folder `tests` of each package.
 pub(crate) fn check() -> Result<()> {
-    for package in fs::read_dir(shell::root())?.chain(fs::read_dir(shell::root().join("crates"))?) {
-        check_package(&package?.path())?;
+    for group in ["", "crates", "crates/store", "crates/backup", "crates/milvus", "crates/common"] {
+        for package in fs::read_dir(shell::root().join(group))? {
+            check_package(&package?.path())?;
+        }
     }
     check_folder(&shell::root().join("tests/quick"), false)
 }

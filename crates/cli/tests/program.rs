@@ -169,7 +169,7 @@ fn a_signal_ends_it_gracefully_and_the_data_stays() {
 #[test]
 fn kubeadms_command_line_starts_a_member() {
     let dir = tempfile::tempdir().unwrap();
-    let file = |name: &str| format!("{}/../ctl/tests/conversation/certs/{name}", env!("CARGO_MANIFEST_DIR"));
+    let file = |name: &str| format!("{}/../store/ctl/tests/conversation/certs/{name}", env!("CARGO_MANIFEST_DIR"));
     let (ca, cert, key) = (file("ca.pem"), file("member.pem"), file("member.key"));
     let (client, peer, metrics) = (free_port(), free_port(), free_port());
     let flags = format!(

@@ -17,15 +17,15 @@ use regex::Regex;
 const COMMANDS_MIN: usize = 200;
 /// Folders whose messages may name a flag without its command, and the commands that print them.
 const FLAGS_OF: [(&str, &[&str]); 10] = [
-    ("crates/milvus-backup/", &["milvus-backup"]),
+    ("crates/milvus/logical/", &["milvus-backup"]),
     ("crates/cli/src/milvus_backup/", &["milvus-backup"]),
     ("crates/cli/src/mirror.rs", &["mirror"]),
-    ("crates/object-storage/", &["mirror", "backup"]),
-    ("crates/archive/", &["backup"]),
-    ("crates/repository/", &["backup", "agent", "serve"]),
-    ("crates/capture/", &["backup", "agent", "serve"]),
-    ("crates/restore/", &["backup", "agent", "serve"]),
-    ("crates/agent/", &["backup", "agent", "serve"]),
+    ("crates/common/object-storage/", &["mirror", "backup"]),
+    ("crates/backup/catalog/", &["backup"]),
+    ("crates/backup/archive/", &["backup", "agent", "serve"]),
+    ("crates/backup/capture/", &["backup", "agent", "serve"]),
+    ("crates/backup/restore/", &["backup", "agent", "serve"]),
+    ("crates/backup/agent/", &["backup", "agent", "serve"]),
     ("crates/cli/src/backup/", &["backup", "serve"]),
 ];
 

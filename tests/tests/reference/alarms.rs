@@ -95,7 +95,7 @@ fn describe_agent_alarms(alerts: &[Alert]) -> Result<FirstLines> {
 
 /// The alarms of the store are those of etcd's API.
 fn describe_store_alarms() -> Result<FirstLines> {
-    let api = read_source("crates/api/proto/rpc.proto")?;
+    let api = read_source("crates/common/api/proto/rpc.proto")?;
     let (_, rest) = api.split_once("enum AlarmType {").context("the enum AlarmType")?;
     let (variants, _) = rest.split_once('}').context("the end of AlarmType")?;
 

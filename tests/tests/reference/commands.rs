@@ -14,7 +14,7 @@ use super::{check_generated_part, read_source};
 /// The exit codes that no help names: the file and the name of each constant, and its meaning.
 const COMMON_CODES: [(&str, &str, &str); 2] = [
     (
-        "crates/basics/src/panics.rs",
+        "crates/common/basics/src/panics.rs",
         "EXIT_DAMAGED",
         "a file is so damaged that the process cannot continue. The last message names the kind of file",
     ),
@@ -85,7 +85,7 @@ fn read_helps() -> Result<BTreeMap<String, String>> {
 }
 
 fn describe_etcdctl_codes() -> Result<String> {
-    let source = read_source("crates/ctl/src/exit.rs")?;
+    let source = read_source("crates/store/ctl/src/exit.rs")?;
     let constant = Regex::new(r"/// (.+)\n.*const \w+: i32 = (\d+);")?;
     let codes: Vec<String> =
         constant.captures_iter(&source).map(|found| format!("- **{}**: {}\n", &found[2], &found[1])).collect();

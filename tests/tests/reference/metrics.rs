@@ -39,7 +39,7 @@ fn the_page_has_every_metric() -> Result<()> {
 
 /// `/metrics` of an agent that has a replica.
 pub(super) fn scrape_agent() -> Result<String> {
-    let source = read_source("crates/agent/src/metrics.rs")?;
+    let source = read_source("crates/backup/agent/src/metrics.rs")?;
     let declaration = Regex::new(r#"metric!\(\s*\w+,\s*"(\w+)""#)?;
     let names: Vec<String> =
         declaration.captures_iter(&source).map(|found| format!("eyrie_backup_{}", &found[1])).collect();
@@ -66,7 +66,7 @@ pub(super) fn scrape_agent() -> Result<String> {
 /// The metrics of a member of a cluster. Those that need a fault to appear come from their declarations.
 fn collect_store_metrics() -> Result<Metrics> {
     let mut source = String::new();
-    for file in paths_below(&source_path("crates/server/src/telemetry/metrics"))? {
+    for file in paths_below(&source_path("crates/store/server/src/telemetry/metrics"))? {
         if file.extension().is_some_and(|extension| extension == "rs") && !file.ends_with("tests.rs") {
             source += &std::fs::read_to_string(file)?;
         }

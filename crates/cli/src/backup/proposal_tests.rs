@@ -16,19 +16,7 @@ use super::{Arguments, find_typed_flags};
 const PROGRAM: &str = "eyrie backup ";
 const RECIPIENT: &str = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
 /// The crates whose messages must not spell a command.
-const BACKUP_CRATES: [&str; 11] = [
-    "archive",
-    "object-storage",
-    "message-queue",
-    "platform",
-    "milvus-backup",
-    "repository",
-    "capture",
-    "restore",
-    "agent",
-    "console",
-    "cli",
-];
+const BACKUP_CRATES: [&str; 5] = ["backup", "common/object-storage", "milvus/queues", "milvus/logical", "cli"];
 /// The commands that a message proposes without their required arguments, which only the user knows.
 const WITHOUT_ARGUMENTS: [&str; 1] = ["keys rotate"];
 
@@ -189,7 +177,9 @@ fn read_sources() -> Vec<(PathBuf, String)> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let list =
         |folder: &Path| std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect::<Vec<_>>();
-    let mut pending: Vec<PathBuf> = list(root).iter().map(|folder| folder.join("src")).collect();
+    let groups = ["store", "backup", "milvus", "common"].map(|group| list(&root.join(group)));
+    let crates = groups.into_iter().flatten().chain([root.join("cli")]);
+    let mut pending: Vec<PathBuf> = crates.map(|folder| folder.join("src")).collect();
 
     let mut sources = Vec::new();
     while let Some(path) = pending.pop() {
