@@ -1,6 +1,6 @@
 //! A Vortex file with the long values of a TEXT field, as it comes out of somebody's bucket.
 
-use eyrie_milvus::long_texts::LongTextFile;
+use eyrie_milvus_formats::long_texts::LongTextFile;
 
 use super::Target;
 

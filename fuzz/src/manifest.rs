@@ -1,6 +1,6 @@
 //! The list of the objects of a segment, as it comes out of somebody's bucket.
 
-use eyrie_milvus::{ObjectRoot, References, Roots};
+use eyrie_milvus_formats::{ObjectRoot, References, Roots};
 
 use super::Target;
 

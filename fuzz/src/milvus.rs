@@ -1,7 +1,7 @@
 //! Keys and values of Milvus, as they come out of somebody's etcd.
 
-use eyrie_milvus::transform::{Options, Queue, Transform};
-use eyrie_milvus::{Catalog, Key, Layout, ObjectRoot, QueueKind, References, Roots, Value};
+use eyrie_milvus_formats::transform::{Options, Queue, Transform};
+use eyrie_milvus_formats::{Catalog, Key, Layout, ObjectRoot, QueueKind, References, Roots, Value};
 
 use super::Target;
 

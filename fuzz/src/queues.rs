@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use eyrie_message_queue::{Channel, Message, Queue, QueueConfig, compare_ids};
-use eyrie_milvus::QueueKind;
+use eyrie_milvus_formats::QueueKind;
+use eyrie_milvus_queues::{Channel, Message, Queue, QueueConfig, compare_ids};
 use eyrie_object_storage::bucket::Bucket;
 
 use super::{Target, scratch_dir};

@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn only_capture_can_read_an_archive_past_the_guards() {
-        let direct = RULES.iter().filter(|rule| rule.may_use.contains(&"eyrie-repository")).map(|rule| rule.package);
+        let direct = RULES.iter().filter(|rule| rule.may_use.contains(&"eyrie-archive")).map(|rule| rule.package);
         assert_eq!(BTreeSet::from_iter(direct), BTreeSet::from(["eyrie-capture", "eyrie-guards"]));
     }
 
@@ -135,10 +135,10 @@ mod tests {
     fn the_rules_keep_the_layers() {
         const LAYERS: &[&[&str]] = &[
             &["eyrie-basics", "eyrie-text", "eyrie-paged", "eyrie-test-support"],
-            &["eyrie-api", "eyrie-raft", "eyrie-state", "eyrie-archive", "eyrie-milvus", "eyrie-platform"],
+            &["eyrie-api", "eyrie-raft", "eyrie-state", "eyrie-catalog", "eyrie-milvus-formats", "eyrie-deployment"],
             &["eyrie-cluster", "eyrie-disk", "eyrie-object-storage"],
-            &["eyrie-server", "eyrie-milvus-backup", "eyrie-message-queue", "eyrie-ctl", "eyrie-s3-endpoint"],
-            &["eyrie-repository"],
+            &["eyrie-server", "eyrie-milvus-logical", "eyrie-milvus-queues", "eyrie-ctl", "eyrie-s3-endpoint"],
+            &["eyrie-archive"],
             &["eyrie-guards"],
             &["eyrie-capture", "eyrie-restore"],
             &["eyrie-agent"],

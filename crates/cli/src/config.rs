@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
+use eyrie_archive::config::{Config, QueueConfig};
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_deployment::init::Secrets;
+use eyrie_deployment::init::config::fill_in;
+use eyrie_deployment::settings::read_settings;
 use eyrie_object_storage::bucket::{Secret, SecretSource};
-use eyrie_platform::init::Secrets;
-use eyrie_platform::init::config::fill_in;
-use eyrie_platform::settings::read_settings;
-use eyrie_repository::config::{Config, QueueConfig};
-use eyrie_repository::{Error, ErrorKind, Result};
 use yaml_serde::Value;
 
 /// The variable that names the configuration.
@@ -28,7 +28,7 @@ pub(crate) fn find() -> Option<&'static PathBuf> {
 /// The same without a message.
 pub(crate) fn locate() -> Option<PathBuf> {
     let of_init =
-        || [HOST_CONFIG, eyrie_platform::AGENT_CONFIG].map(PathBuf::from).into_iter().find(|path| path.exists());
+        || [HOST_CONFIG, eyrie_deployment::AGENT_CONFIG].map(PathBuf::from).into_iter().find(|path| path.exists());
     read_variable().or_else(of_init)
 }
 

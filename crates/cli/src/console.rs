@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Parser;
 use eyrie_agent::{AgentHandle, Monitor};
+use eyrie_archive::Result;
+use eyrie_archive::config::Config;
 use eyrie_console::{Console, Setup};
 use eyrie_object_storage::bucket::SecretSource;
-use eyrie_repository::Result;
-use eyrie_repository::config::Config;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use crate::backup::{OrExit, Output};

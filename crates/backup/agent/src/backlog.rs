@@ -4,10 +4,10 @@
 use std::convert::Infallible;
 use std::path::PathBuf;
 
+use eyrie_archive::archive::state_file;
+use eyrie_archive::config::Config;
+use eyrie_archive::wording::{duration, plural};
 use eyrie_basics::UnixMillis;
-use eyrie_repository::archive::state_file;
-use eyrie_repository::config::Config;
-use eyrie_repository::wording::{duration, plural};
 use serde::{Deserialize, Serialize};
 
 use crate::limits::{BACKLOG_NOTE_EVERY, BACKLOG_NOTE_VALID_MS};

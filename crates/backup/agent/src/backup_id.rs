@@ -1,6 +1,6 @@
 //! Tells the agents of one machine apart.
 
-use eyrie_repository::config::Config;
+use eyrie_archive::config::Config;
 use ring::digest::{SHA256, digest};
 
 /// The length of an ID, before it is written in hexadecimal.

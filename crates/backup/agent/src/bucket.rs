@@ -2,11 +2,11 @@
 
 use std::sync::Mutex;
 
+use eyrie_archive::Result;
+use eyrie_archive::config::Config;
+use eyrie_archive::wording::plural;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::Result;
-use eyrie_repository::config::Config;
-use eyrie_repository::wording::plural;
 use eyrie_restore::heal::{self, HealReport, HealRequest};
 use eyrie_restore::live::{self, BucketReport, BucketVerdict, DamagedCollection};
 use eyrie_text::command;

@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 use std::time::Instant;
 
-use eyrie_archive::UnixMillis;
+use eyrie_catalog::UnixMillis;
 
 static START: LazyLock<(Instant, UnixMillis)> = LazyLock::new(|| (Instant::now(), UnixMillis::now()));
 

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Deref, Range};
 use std::time::{Duration, Instant};
 
+use eyrie_archive::progress::Event;
 use eyrie_basics::UnixMillis;
 use eyrie_object_storage::progress;
-use eyrie_repository::progress::Event;
 use eyrie_text::plural;
 use serde::Serialize;
 use tokio::sync::watch;
@@ -192,7 +192,7 @@ impl JobControl {
     }
 
     /// A reporter for a job with its own steps. Its messages go to `messages`.
-    pub(crate) fn reporter(&self, messages: eyrie_repository::progress::Reporter) -> progress::Reporter {
+    pub(crate) fn reporter(&self, messages: eyrie_archive::progress::Reporter) -> progress::Reporter {
         let control = self.clone();
         progress::Reporter::new(move |event| match event {
             progress::Event::Step(step) => control.advance(|run| {

@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use croner::Cron;
-use eyrie_repository::config::When;
+use eyrie_archive::config::When;
 
 use crate::Job;
 

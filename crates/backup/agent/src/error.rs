@@ -1,6 +1,6 @@
 //! The error of the agent's own work.
 
-use eyrie_repository::Error;
+use eyrie_archive::Error;
 
 /// Why a job, a drill, a notification or a check of a recovery has failed. It is shown as a part of a longer message.
 #[derive(Debug, thiserror::Error)]
@@ -13,7 +13,7 @@ pub enum AgentError {
     Unreadable(#[source] Error),
     /// A request to Milvus has failed.
     #[error("{}", .0.what)]
-    Milvus(#[from] eyrie_milvus_backup::Error),
+    Milvus(#[from] eyrie_milvus_logical::Error),
     /// A process, a socket, a key or a logical backup has failed.
     #[error(transparent)]
     Other(Box<dyn std::error::Error + Send + Sync>),

@@ -3,10 +3,10 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use eyrie_archive::config::Config;
 use eyrie_capture::flush::{Call, FlushClient, FlushSchedule, Outcome, Trouble};
 use eyrie_capture::limits::FLUSH_TICK;
 use eyrie_capture::tail::commands::TailHandle;
-use eyrie_repository::config::Config;
 use tokio::task::JoinSet;
 
 use crate::clock::Now;

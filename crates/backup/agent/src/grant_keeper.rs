@@ -3,17 +3,17 @@
 use std::convert::Infallible;
 use std::time::Instant;
 
-use eyrie_archive::Revision;
+use eyrie_archive::Result;
+use eyrie_archive::archive::state_file;
+use eyrie_archive::config::{Config, MilvusSection};
+use eyrie_archive::progress::Reporter;
+use eyrie_archive::source::Source;
 use eyrie_basics::UnixMillis;
-use eyrie_milvus::Roots;
-use eyrie_milvus::grants::{EndangeredGrants, StoredGrants, StoredNames};
-use eyrie_milvus_backup::Milvus;
-use eyrie_milvus_backup::client::grants;
-use eyrie_repository::Result;
-use eyrie_repository::archive::state_file;
-use eyrie_repository::config::{Config, MilvusSection};
-use eyrie_repository::progress::Reporter;
-use eyrie_repository::source::Source;
+use eyrie_catalog::Revision;
+use eyrie_milvus_formats::Roots;
+use eyrie_milvus_formats::grants::{EndangeredGrants, StoredGrants, StoredNames};
+use eyrie_milvus_logical::Milvus;
+use eyrie_milvus_logical::client::grants;
 use eyrie_restore::live::names::{find_roots, read_root_keys};
 use serde::{Deserialize, Serialize};
 

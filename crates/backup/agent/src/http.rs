@@ -7,8 +7,8 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use eyrie_archive::assessment::Judge;
 use eyrie_basics::UnixMillis;
+use eyrie_catalog::assessment::Judge;
 use serde_json::Value;
 
 use crate::assessment::describe;

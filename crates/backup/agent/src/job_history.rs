@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use eyrie_api::backoff::Backoff;
+use eyrie_archive::archive::state_file;
+use eyrie_archive::config::AgentSection;
 use eyrie_basics::UnixMillis;
-use eyrie_repository::archive::state_file;
-use eyrie_repository::config::AgentSection;
 use serde::{Deserialize, Serialize};
 
 use crate::bucket::BucketDamage;
@@ -258,7 +258,7 @@ mod tests {
             JobControl::default().next(self.schedule(section, now), now)
         }
     }
-    use eyrie_repository::config::When;
+    use eyrie_archive::config::When;
 
     const HOUR: u64 = 3_600_000;
     const BEGIN: UnixMillis = UnixMillis(1_795_305_600_000);

@@ -2,8 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use eyrie_archive::record::Drilled;
-use eyrie_archive::{Policy, names};
+use eyrie_archive::archive::readers::finish_releases;
+use eyrie_archive::archive::state_file;
+use eyrie_archive::config::{AgentSection, Config, When};
+use eyrie_archive::{Archive, progress, threads};
 use eyrie_basics::UnixMillis;
 use eyrie_capture::maintenance::expire::{CHOOSE_POLICY, ExpiryResult, SettledExpiry, Survey};
 use eyrie_capture::maintenance::locks;
@@ -12,13 +14,11 @@ use eyrie_capture::maintenance::verify::slices::{Pass, Slice};
 use eyrie_capture::maintenance::verify::{self, CheckDepth, Report};
 use eyrie_capture::snapshot::BackupJob;
 use eyrie_capture::tail::commands::TailHandle;
-use eyrie_milvus_backup::scheduled::{self, ScheduledRun};
+use eyrie_catalog::record::Drilled;
+use eyrie_catalog::{Policy, names};
+use eyrie_milvus_logical::scheduled::{self, ScheduledRun};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::archive::readers::finish_releases;
-use eyrie_repository::archive::state_file;
-use eyrie_repository::config::{AgentSection, Config, When};
-use eyrie_repository::{Archive, progress, threads};
 use eyrie_text::{command, plural};
 
 use crate::AgentHandle;
@@ -113,7 +113,7 @@ impl JobMemory {
         &mut self,
         archive: &Archive,
         policy: &Policy,
-        execute: impl Future<Output = eyrie_repository::Result<ExpiryResult>>,
+        execute: impl Future<Output = eyrie_archive::Result<ExpiryResult>>,
     ) -> Result<JobReport, AgentError> {
         if let Some(settled) = self.expiry.take()
             && settled.still_holds(archive, policy).await?

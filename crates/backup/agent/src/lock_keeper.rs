@@ -5,12 +5,12 @@
 
 use std::convert::Infallible;
 
-use eyrie_archive::{Seq, names};
+use eyrie_archive::config::Config;
+use eyrie_archive::progress::Reporter;
+use eyrie_archive::{Archive, Result};
 use eyrie_capture::maintenance::locks;
+use eyrie_catalog::{Seq, names};
 use eyrie_object_storage::bucket::BucketConfig;
-use eyrie_repository::config::Config;
-use eyrie_repository::progress::Reporter;
-use eyrie_repository::{Archive, Result};
 
 use crate::limits::{LOCKS_CHECKED_EVERY, STANDBY_EVERY};
 

@@ -3,11 +3,11 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use eyrie_archive::{Catalog, Reading};
+use eyrie_archive::Archive;
+use eyrie_archive::config::Config;
+use eyrie_archive::progress::{Event, Reporter};
+use eyrie_catalog::{Catalog, Reading};
 use eyrie_object_storage::crypto::Identities;
-use eyrie_repository::Archive;
-use eyrie_repository::config::Config;
-use eyrie_repository::progress::{Event, Reporter};
 
 use crate::assessment::find_store_fault;
 use crate::limits::LOST_RECORDS_PAUSE;

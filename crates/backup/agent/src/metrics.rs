@@ -1,8 +1,8 @@
 //! Prometheus metrics of the agent. Dashboards and alerts depend on the names.
 
-use eyrie_archive::Completeness;
-use eyrie_archive::assessment::{Answer, Answers};
-use eyrie_archive::record::Drilled;
+use eyrie_catalog::Completeness;
+use eyrie_catalog::assessment::{Answer, Answers};
+use eyrie_catalog::record::Drilled;
 use eyrie_text::build;
 use prometheus::{Gauge, GaugeVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
 use strum::VariantArray;

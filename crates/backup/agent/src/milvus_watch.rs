@@ -5,16 +5,16 @@
 use std::convert::Infallible;
 use std::path::PathBuf;
 
+use eyrie_archive::archive::setup::{without_secrets, write_config};
+use eyrie_archive::archive::state_file;
+use eyrie_archive::config::{Config, MilvusSection};
+use eyrie_archive::milvus_bucket::ROOT_DEFAULT;
+use eyrie_archive::progress::Reporter;
+use eyrie_archive::source::Source;
 use eyrie_basics::UnixMillis;
-use eyrie_message_queue::QueueConfig;
-use eyrie_platform::init::{Difference, Locations};
-use eyrie_platform::settings::Mode;
-use eyrie_repository::archive::setup::{without_secrets, write_config};
-use eyrie_repository::archive::state_file;
-use eyrie_repository::config::{Config, MilvusSection};
-use eyrie_repository::milvus_bucket::ROOT_DEFAULT;
-use eyrie_repository::progress::Reporter;
-use eyrie_repository::source::Source;
+use eyrie_deployment::init::{Difference, Locations};
+use eyrie_deployment::settings::Mode;
+use eyrie_milvus_queues::QueueConfig;
 use eyrie_restore::limits::MILVUS_PROBE_LIMIT;
 use eyrie_restore::live::{RunningMilvus, SettingsReport};
 use serde::{Deserialize, Serialize};

@@ -8,6 +8,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use eyrie_archive::archive::state_file;
+use eyrie_archive::config::{Config, ReplicaSection};
+use eyrie_archive::progress::Reporter;
+use eyrie_archive::wording::plural;
+use eyrie_archive::{Archive, Error, ErrorKind, Result, threads};
 use eyrie_capture::maintenance::locks;
 use eyrie_capture::maintenance::repair_from::repair_pack_contents;
 use eyrie_capture::maintenance::replica::{Copier, CopyReport};
@@ -15,11 +20,6 @@ use eyrie_capture::maintenance::verify::slices::{Pass, Slice};
 use eyrie_capture::maintenance::verify::{self, CheckDepth, Report};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter as CopyReporter;
-use eyrie_repository::archive::state_file;
-use eyrie_repository::config::{Config, ReplicaSection};
-use eyrie_repository::progress::Reporter;
-use eyrie_repository::wording::plural;
-use eyrie_repository::{Archive, Error, ErrorKind, Result, threads};
 use tokio::sync::Mutex;
 
 use crate::alarms::{ReplicaFacts, ReplicaFailure};

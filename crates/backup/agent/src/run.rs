@@ -16,12 +16,12 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_api::listener::Listener;
+use eyrie_archive::archive::state_file;
+use eyrie_archive::config::{Config, When};
+use eyrie_archive::progress::{Event, Reporter};
+use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_repository::archive::state_file;
-use eyrie_repository::config::{Config, When};
-use eyrie_repository::progress::{Event, Reporter};
-use eyrie_repository::{Error, ErrorKind, Result};
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 

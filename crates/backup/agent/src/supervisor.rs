@@ -3,16 +3,16 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use eyrie_archive::config::Config;
+use eyrie_archive::progress::Reporter;
+use eyrie_archive::wording::plural;
+use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_basics::UnixMillis;
 use eyrie_capture::snapshot::BackupJob;
 use eyrie_capture::tail::commands::{self, TailHandle};
 use eyrie_capture::tail::retry_policy::RetryPolicy;
 use eyrie_capture::tail::run::Until;
-use eyrie_milvus_backup::scheduled::ScheduledRun;
-use eyrie_repository::config::Config;
-use eyrie_repository::progress::Reporter;
-use eyrie_repository::wording::plural;
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_milvus_logical::scheduled::ScheduledRun;
 use futures::FutureExt;
 
 use crate::alarms::Phase;

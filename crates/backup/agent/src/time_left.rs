@@ -1,7 +1,7 @@
 //! Estimates how long a copy will still take. Times are milliseconds of any steady clock.
 
+use eyrie_archive::wording::duration;
 use eyrie_object_storage::progress::Event;
-use eyrie_repository::wording::duration;
 use eyrie_text::byte_size;
 
 use crate::limits::{COPY_LOGGED_EVERY_MS, ESTIMATE_AFTER_MS, ESTIMATE_WINDOW_MS};

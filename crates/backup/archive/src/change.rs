@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use eyrie_basics::UnixMillis;
-use eyrie_milvus::census::Census;
+use eyrie_milvus_formats::census::Census;
 use eyrie_state::{LeaseId, Revision};
 
 /// All changes of one revision, in order.

@@ -280,9 +280,9 @@ impl From<storage::Error> for Error {
     }
 }
 
-impl From<eyrie_archive::Error> for Error {
-    fn from(error: eyrie_archive::Error) -> Self {
-        use eyrie_archive::ErrorKind as Archive;
+impl From<eyrie_catalog::Error> for Error {
+    fn from(error: eyrie_catalog::Error) -> Self {
+        use eyrie_catalog::ErrorKind as Archive;
         let kind = match error.kind {
             Archive::NoArchive => ErrorKind::NoArchive,
             Archive::Vanished => ErrorKind::ArchiveVanished,
@@ -305,9 +305,9 @@ impl From<eyrie_archive::Error> for Error {
     }
 }
 
-impl From<eyrie_message_queue::Error> for Error {
-    fn from(error: eyrie_message_queue::Error) -> Self {
-        use eyrie_message_queue::ErrorKind as Queue;
+impl From<eyrie_milvus_queues::Error> for Error {
+    fn from(error: eyrie_milvus_queues::Error) -> Self {
+        use eyrie_milvus_queues::ErrorKind as Queue;
         let kind = match error.kind {
             Queue::Config => ErrorKind::SourceConfig,
             Queue::Unavailable | Queue::Withheld => ErrorKind::SourceUnavailable,
@@ -324,8 +324,8 @@ impl From<eyrie_disk::Error> for Error {
     }
 }
 
-impl From<eyrie_platform::Error> for Error {
-    fn from(error: eyrie_platform::Error) -> Self {
+impl From<eyrie_deployment::Error> for Error {
+    fn from(error: eyrie_deployment::Error) -> Self {
         Self::new(ErrorKind::Request, error.cause()).advise(error.next_step().to_owned()).caused_by(error)
     }
 }
@@ -369,7 +369,7 @@ mod tests {
     fn advice_of_other_crates_is_the_next_step() {
         let taken = Error::from(refusal(Path::new("/data"), &Kind::Empty));
         assert_eq!(taken.to_string(), "/data is empty. Nothing was changed.\n  Next: check --data-dir.");
-        let newer = Error::from(eyrie_archive::index::decode_piece(b"{\"index\":99}\n").unwrap_err());
+        let newer = Error::from(eyrie_catalog::index::decode_piece(b"{\"index\":99}\n").unwrap_err());
         assert_eq!(
             (newer.kind, newer.next_step().as_str()),
             (ErrorKind::ArchiveNewer, "use the newer version of eyrie")

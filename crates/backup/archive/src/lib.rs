@@ -5,7 +5,7 @@
 //! write:    content ─▶ upload: hash, compress, encrypt ─▶ file ─▶ catalog::Writer ─▶ record
 //! read:     catalog ─▶ Archive::choose ─▶ ChosenPoint ─▶ HeldPoint: download, decrypt, verify ─▶ keys, objects, rows
 //! ```
-//! A file is durable before its record is written. What the records mean is decided in the pure crate `eyrie_archive`.
+//! A file is durable before its record is written. What the records mean is decided in the pure crate `eyrie_catalog`.
 //!
 //! Only `capture` depends on this crate. All others get the part of it that `eyrie-guards` lists, in which no reader can forget
 //! the pin or the hold.

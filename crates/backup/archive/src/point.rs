@@ -1,8 +1,8 @@
 //! A point in time as a user asks for it, and as it is restored.
 
-use eyrie_archive::holds::Label;
-use eyrie_archive::{Catalog, PointInTime, RestoreRequest, Revision, Scope, SourceLoss, TimelineId, UnixMillis};
-use eyrie_milvus::ids::HybridTs;
+use eyrie_catalog::holds::Label;
+use eyrie_catalog::{Catalog, PointInTime, RestoreRequest, Revision, Scope, SourceLoss, TimelineId, UnixMillis};
+use eyrie_milvus_formats::ids::HybridTs;
 
 use crate::Result;
 

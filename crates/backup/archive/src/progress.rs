@@ -121,7 +121,7 @@ pub enum Event {
         revision: Revision,
     },
     /// The verdict on the present, from the catalog. Reported at the start of a run and after each new record.
-    Protection(Box<eyrie_archive::Protection>),
+    Protection(Box<eyrie_catalog::Protection>),
     /// Everything up to this revision is recoverable, objects included.
     Recoverable {
         /// The revision.

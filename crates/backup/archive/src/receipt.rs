@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_archive::record::NamedPoint;
-use eyrie_archive::{Catalog, EndBound, PointInTime, Revision, Scope, Timeline, TimelineId, UnixMillis};
-use eyrie_milvus::wal::ReplayedShard;
+use eyrie_catalog::record::NamedPoint;
+use eyrie_catalog::{Catalog, EndBound, PointInTime, Revision, Scope, Timeline, TimelineId, UnixMillis};
+use eyrie_milvus_formats::wal::ReplayedShard;
 use serde::{Deserialize, Serialize};
 
 use crate::archive::point_in_time::format_at;

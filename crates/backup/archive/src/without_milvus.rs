@@ -1,8 +1,8 @@
 //! Revisions that have no keys of a Milvus, so that the history of a plain etcd need not read them.
 
-use eyrie_archive::record::Segment;
-use eyrie_archive::{Revision, TimelineId};
-use eyrie_milvus::RootFinder;
+use eyrie_catalog::record::Segment;
+use eyrie_catalog::{Revision, TimelineId};
+use eyrie_milvus_formats::RootFinder;
 
 use crate::change::RevisionChanges;
 

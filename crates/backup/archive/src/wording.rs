@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_milvus::logical::CollectionName;
+use eyrie_milvus_formats::logical::CollectionName;
 pub use eyrie_text::plural;
 
 /// A period in its largest useful unit, rounded up, so that a loss is never understated.

@@ -1,7 +1,7 @@
 //! Words the checks whether Milvus has unflushed writes.
 
-use eyrie_archive::limits::COLLECTIONS_NAMED_MAX;
-use eyrie_archive::record::{CheckState, MissingWrites, NamedPoint, WriteCheck};
+use eyrie_catalog::limits::COLLECTIONS_NAMED_MAX;
+use eyrie_catalog::record::{CheckState, MissingWrites, NamedPoint, WriteCheck};
 use eyrie_text::{ProposedCommand, command, shell_word};
 
 use crate::wording::plural;

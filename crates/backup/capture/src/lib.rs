@@ -7,7 +7,7 @@
 //! Milvus's queue   ─▶ rows ──────────────────────▶ row log ───────┘
 //! ```
 //! [`snapshot::BackupJob`] opens source and archive, and [`tail`] runs the backup. It owns the catalog's writer: other work
-//! sends its records there. Nothing is deleted without a plan from `eyrie_archive`.
+//! sends its records there. Nothing is deleted without a plan from `eyrie_catalog`.
 //!
 //! Other crates get an archive only as an `Archive`. Modules that these pages hide are public for the tests of `agent`.
 //!

@@ -1,12 +1,12 @@
 //! `take --shard`: copies a share of the objects for the first backup. `objects/shards/` describes the steps.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{Index, Shard};
-use eyrie_milvus::References;
-use eyrie_repository::archive::catalog::OpenOptions;
-use eyrie_repository::archive::index::read_index;
-use eyrie_repository::config::invalid;
-use eyrie_repository::{Archive, Result, Unguarded};
+use eyrie_archive::archive::catalog::OpenOptions;
+use eyrie_archive::archive::index::read_index;
+use eyrie_archive::config::invalid;
+use eyrie_archive::{Archive, Result, Unguarded};
+use eyrie_catalog::{Index, Shard};
+use eyrie_milvus_formats::References;
 use futures::future::BoxFuture;
 
 use crate::limits::PACK_FROM_DEFAULT;
@@ -52,7 +52,7 @@ impl BackupJob {
     /// Checks the settings as a backup does. Returns what Milvus references, what an interrupted backup has recorded,
     /// and the format that the archive has or will have.
     async fn begin_shard(&self, options: &OpenOptions) -> Result<(Vec<References>, Index, u32)> {
-        let mut format = self.config.archive.format.unwrap_or(eyrie_archive::limits::FORMAT);
+        let mut format = self.config.archive.format.unwrap_or(eyrie_catalog::limits::FORMAT);
         let index = if let Some(catalog) = shards::check_archive(&Archive::of_writer(self.bucket(), options)).await? {
             check_encryption(self, &catalog)?;
             keys::check_recipients(self.bucket(), &catalog, &self.seal_to, &self.reporter).await?;

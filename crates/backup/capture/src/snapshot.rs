@@ -6,23 +6,23 @@
 //! ```
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::limits::COLLECTIONS_NAMED_MAX;
-use eyrie_archive::record::{
+use eyrie_archive::archive::setup::Setup;
+use eyrie_archive::archive::upload;
+use eyrie_archive::config::Config;
+use eyrie_archive::milvus_bucket::MilvusBucket;
+use eyrie_archive::progress::{Event, Reporter};
+use eyrie_archive::queue::queue_window;
+use eyrie_archive::source::{DownloadedSnapshot, MemberComparison, Source};
+use eyrie_archive::{Archive, Error, ErrorKind, Result, Unguarded};
+use eyrie_catalog::limits::COLLECTIONS_NAMED_MAX;
+use eyrie_catalog::record::{
     self, AuthState, Collection, FullTaken, MemberDigest, MilvusSummary, StoredSetup, Unflushed,
 };
-use eyrie_archive::{Revision, Sha256, TimelineId, UnixMillis, names};
-use eyrie_milvus::census::Census;
+use eyrie_catalog::{Revision, Sha256, TimelineId, UnixMillis, names};
+use eyrie_milvus_formats::census::Census;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::ids;
-use eyrie_repository::archive::setup::Setup;
-use eyrie_repository::archive::upload;
-use eyrie_repository::config::Config;
-use eyrie_repository::milvus_bucket::MilvusBucket;
-use eyrie_repository::progress::{Event, Reporter};
-use eyrie_repository::queue::queue_window;
-use eyrie_repository::source::{DownloadedSnapshot, MemberComparison, Source};
-use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
 
 use crate::limits::SNAPSHOT_ATTEMPTS_MAX;
 use crate::objects::milvus::{self, MilvusInstances};

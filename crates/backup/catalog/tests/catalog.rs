@@ -1,6 +1,6 @@
 //! The catalog survives a round trip; damage is reported, and the intact records around it are used.
 
-use eyrie_archive::{
+use eyrie_catalog::{
     Catalog, Damage, Error, ErrorKind, Link, Load, RecordBody, Revision, Seq, Start, Step, StoredPath, record,
 };
 use eyrie_test_support::assert_says;

@@ -1,6 +1,6 @@
 //! Records survive a round trip, and invalid input never causes a panic.
 
-use eyrie_archive::{
+use eyrie_catalog::{
     ArchiveId, LivedMillis, PointInTime, Policy, Record, RecordBody, ReferencedRange, RestoreRequest, Revision, Scope,
     Seq, Sha256, SourcePath, StoredPath, TimelineId, UnixMillis, WriterId,
     codec::{decode_record, encode_record},

@@ -1,9 +1,9 @@
 //! Which keys a point in time needs, and that a removed key reads no new file, also not through key rings.
 
-use eyrie_archive::keys::{KeyRequest, KeyRing, KeyState, KeysChanged};
-use eyrie_archive::names::{self, Encoding};
-use eyrie_archive::record::{ObjectsMirrored, RowFile, RowLogStart, RowMark, RowsCut, WriterTookOver};
-use eyrie_archive::{Entry, Index, Line, RecordBody, ReferencedRange, Revision, Seq, SourcePath, TimelineId};
+use eyrie_catalog::keys::{KeyRequest, KeyRing, KeyState, KeysChanged};
+use eyrie_catalog::names::{self, Encoding};
+use eyrie_catalog::record::{ObjectsMirrored, RowFile, RowLogStart, RowMark, RowsCut, WriterTookOver};
+use eyrie_catalog::{Entry, Index, Line, RecordBody, ReferencedRange, Revision, Seq, SourcePath, TimelineId};
 
 use crate::common::{Archive, cut_record, full_record, hash, plain, stored, unused_object};
 

@@ -1,7 +1,7 @@
 //! Which point in time precedes a series of drops.
 
-use eyrie_archive::record::{CollectionPeak, Decrease, MilvusSummary, TailCut, TimelineBegan};
-use eyrie_archive::{EarlierDrops, RecordBody, Revision, SourceLoss, TimelineId, UnixMillis};
+use eyrie_catalog::record::{CollectionPeak, Decrease, MilvusSummary, TailCut, TimelineBegan};
+use eyrie_catalog::{EarlierDrops, RecordBody, Revision, SourceLoss, TimelineId, UnixMillis};
 use eyrie_test_support::phrase;
 
 use crate::common::{Archive, segment, source};

@@ -1,7 +1,7 @@
 //! Which points in time can be restored: each test builds a history and checks the results of `list` and `restore
 //! --at`.
 
-use eyrie_archive::{
+use eyrie_catalog::{
     EndBound, Error, ErrorKind, PointInTime, RecordBody, RestoreRequest, Revision, RevisionRange, Scope, Seq,
     SourcePath, TimelineId, UnixMillis, UnrecoverableRange,
     record::{
@@ -261,7 +261,7 @@ fn histories_never_mix() {
     archive.cut(11, 20);
     let first_ends = archive.now;
     archive.now.0 += 10_000;
-    let parent = Some(eyrie_archive::record::Branch { timeline: TimelineId(1), revision: Revision(15) });
+    let parent = Some(eyrie_catalog::record::Branch { timeline: TimelineId(1), revision: Revision(15) });
     archive.write(RecordBody::TimelineBegan(TimelineBegan { parent, why: "restored".into(), source: source() }));
     let said = ask(&archive, PointInTime::Latest, Scope::MetadataOnly);
     assert!(said.contains("--timeline 1"), "{said}");
@@ -344,7 +344,7 @@ fn what_is_listed_can_be_had_and_nothing_else() {
             };
             let reaches = |from: Revision| (from.0 + 1..=revision.0).all(|one| readable(Revision(one)));
             let there = bases.map(|full| full.taken.revision).any(|from| from <= revision && reaches(from));
-            let open = |hole: &eyrie_archive::catalog::Hole| {
+            let open = |hole: &eyrie_catalog::catalog::Hole| {
                 hole.found.from <= revision && hole.found.to.is_none_or(|to| to >= revision)
             };
             let mirrored = line.mirrored_to.is_some_and(|to| to >= revision) && !line.holes.values().any(open);

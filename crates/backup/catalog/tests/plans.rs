@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_archive::{
+use eyrie_catalog::{
     Entry, Index, Line, LivedMillis, PointInTime, ReferencedRange, RestoreRequest, Revision, Scope, SourcePath,
     StoredPath, TimelineId,
     index::{Proof, decode_piece, encode_piece},
@@ -132,7 +132,7 @@ fn a_verification_looks_at_each_file_once_and_tells_each_chain() {
     assert_eq!((told[0].ok, told[1].ok), (false, true));
     assert_eq!(told[0].damaged[0].path, entries[1].stored.path);
     for verified in told.into_iter().chain(none) {
-        archive.catalog.draft(&archive.writer, archive.now, eyrie_archive::RecordBody::Verified(verified)).unwrap();
+        archive.catalog.draft(&archive.writer, archive.now, eyrie_catalog::RecordBody::Verified(verified)).unwrap();
     }
 }
 
@@ -244,7 +244,7 @@ fn only_a_piece_with_several_contents_of_a_path_is_of_the_new_format() {
 #[test]
 fn a_blake3_is_stored_under_its_own_name_and_raises_the_format_of_its_index_file() {
     let old = entry("files/a", 1, &[]);
-    let hash = eyrie_archive::HashKind::Blake3.of(b"content");
+    let hash = eyrie_catalog::HashKind::Blake3.of(b"content");
     let mut new = entry("files/b", 1, &[]);
     (new.hash, new.stored.hash) = (hash, hash);
     let removal = Line::Removed { source: new.source.clone(), stored: Some(new.stored.clone()) };
@@ -262,7 +262,7 @@ fn a_blake3_is_stored_under_its_own_name_and_raises_the_format_of_its_index_file
 #[test]
 fn a_sha256_beside_a_blake3_is_optional_and_survives_a_merge() {
     for content_sha256 in [None, Some(hash("content"))] {
-        let blake3 = eyrie_archive::HashKind::Blake3.of(b"content");
+        let blake3 = eyrie_catalog::HashKind::Blake3.of(b"content");
         let written = Entry { hash: blake3, content_sha256, ..entry("files/a", 7, &[]) };
         assert_eq!(written.sha256(), content_sha256);
 
@@ -279,7 +279,7 @@ fn a_replica_keeps_its_file_when_a_rebuild_has_changed_the_kind_of_hash() {
     let scope = ObjectScope { kept: &[], paths: None, unusable: &unusable, copied: &copied };
 
     for (content_sha256, copies) in [(own.sha256(), 0), (Some(hash("other")), 1), (None, 1)] {
-        let rebuilt = Entry { hash: eyrie_archive::HashKind::Blake3.of(b"files/a"), content_sha256, ..own.clone() };
+        let rebuilt = Entry { hash: eyrie_catalog::HashKind::Blake3.of(b"files/a"), content_sha256, ..own.clone() };
         let (theirs, ours) = (index(&[rebuilt]), index(std::slice::from_ref(&own)));
         let changes = plan_objects((&catalog, &theirs), (&catalog, &ours), scope).unwrap();
         assert_eq!(changes.copies.count(), copies, "{content_sha256:?}");

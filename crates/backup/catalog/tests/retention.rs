@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_archive::{
+use eyrie_catalog::{
     RecordBody, UnixMillis,
     record::DeletionDone,
     retention::{Decision, KeepReason, LockPass, Period, Policy, RetainedItem, Rule, plan},
@@ -119,7 +119,7 @@ fn a_clock_that_jumps_ages_nothing() {
     let sane = plan(&archive.catalog, &Policy::default(), archive.now).unwrap();
     let mad = plan(&archive.catalog, &Policy::default(), UnixMillis(archive.now.0 + 10 * YEAR)).unwrap();
     let past = plan(&archive.catalog, &Policy::default(), UnixMillis(0)).unwrap();
-    let gone = |plan: &eyrie_archive::ExpirePlan| plan.items.iter().filter(|item| item.decision.goes()).count();
+    let gone = |plan: &eyrie_catalog::ExpirePlan| plan.items.iter().filter(|item| item.decision.goes()).count();
     assert!(gone(&sane) > 0);
     assert_eq!(gone(&mad), gone(&sane));
     assert_eq!(gone(&past), 0);
@@ -219,7 +219,7 @@ fn what_the_store_refuses_to_delete_is_tried_again() {
     let count = rest(&archive).unwrap();
     assert!(count > 10);
     let locked = archive.catalog.unswept().next().unwrap().1.files[0].clone();
-    let left = vec![eyrie_archive::record::UndeletedFile { stored: locked, why: "WORM until 2030".into() }];
+    let left = vec![eyrie_catalog::record::UndeletedFile { stored: locked, why: "WORM until 2030".into() }];
     archive.write(RecordBody::Swept(DeletionDone { expired, left }));
     assert_eq!(rest(&archive), Some(1));
     archive.write(RecordBody::Swept(DeletionDone { expired, left: Vec::new() }));

@@ -1,12 +1,12 @@
 //! What retention keeps at the boundaries of ranges, ages and locks, and after damage or a loss.
 
-use eyrie_archive::holds::Held;
-use eyrie_archive::record::{
+use eyrie_catalog::holds::Held;
+use eyrie_catalog::record::{
     CheckedWrites, CollectionPeak, Decrease, HoleFound, IndexMerged, MilvusSummary, NamedPoint, Repacked, RowFile,
     RowLogStart, RowMark, RowsCut, Source, Stored, TailCut, TimelineBegan, WriteCheck,
 };
-use eyrie_archive::retention::{ByUse, Kept, ObjectPlan, Rule, plan, plan_forget};
-use eyrie_archive::{
+use eyrie_catalog::retention::{ByUse, Kept, ObjectPlan, Rule, plan, plan_forget};
+use eyrie_catalog::{
     Catalog, Entry, ExpirePlan, LivedMillis, Period, Policy, RecordBody, ReferencedRange, References, Revision, Seq,
     TimelineId, UnixMillis, names,
 };

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_archive::holds::Held;
-use eyrie_archive::record::{
+use eyrie_catalog::holds::Held;
+use eyrie_catalog::record::{
     ChannelMark, RowFile, RowLogStart, RowMark, RowStop, RowsCut, RowsMerged, RowsStopped, Stored,
 };
-use eyrie_archive::retention::{Period, Policy, Rule, plan};
-use eyrie_archive::rows::{RowGap, RowVerdict};
-use eyrie_archive::{Catalog, RecordBody, Revision, TimelineId, UnixMillis, names};
+use eyrie_catalog::retention::{Period, Policy, Rule, plan};
+use eyrie_catalog::rows::{RowGap, RowVerdict};
+use eyrie_catalog::{Catalog, RecordBody, Revision, TimelineId, UnixMillis, names};
 
 use crate::common::{Archive, Chance, plain, stored};
 

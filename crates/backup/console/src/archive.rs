@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use eyrie_agent::{KnownArchive, Monitor, Status};
-use eyrie_archive::catalog::Full;
-use eyrie_archive::{Catalog, PointInTime, Reading, UnixMillis};
+use eyrie_archive::config::Config;
+use eyrie_archive::{Archive, Error, ErrorKind, Result};
+use eyrie_catalog::catalog::Full;
+use eyrie_catalog::{Catalog, PointInTime, Reading, UnixMillis};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
-use eyrie_repository::config::Config;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
 use eyrie_restore::history::{History, HistoryQuery};
 use eyrie_restore::live::names::CollectionNames;
 use parking_lot::{Mutex, RwLock};

@@ -2,11 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use eyrie_archive::{Completeness, KeysNeeded, PointInTime, Verdict};
-use eyrie_milvus::history::CollectionSummary;
+use eyrie_archive::Point;
+use eyrie_archive::config::Config;
+use eyrie_catalog::{Completeness, KeysNeeded, PointInTime, Verdict};
+use eyrie_milvus_formats::history::CollectionSummary;
 use eyrie_object_storage::bucket::{BucketUrl, SecretSource};
-use eyrie_repository::Point;
-use eyrie_repository::config::Config;
 use eyrie_text::shell_word;
 use serde::Serialize;
 

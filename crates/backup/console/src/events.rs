@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use eyrie_archive::{TimelineId, UnixMillis};
-use eyrie_repository::{Error, Result};
+use eyrie_archive::{Error, Result};
+use eyrie_catalog::{TimelineId, UnixMillis};
 use eyrie_restore::history::{HistoryEntry, KindFilter, Position};
 use eyrie_text::printable;
 use serde::Serialize;
@@ -155,7 +155,7 @@ fn shared<S: serde::Serializer>(name: &Option<Arc<CollectionName>>, to: S) -> Re
 
 #[cfg(test)]
 mod tests {
-    use eyrie_archive::Revision;
+    use eyrie_catalog::Revision;
     use eyrie_restore::history::EntryContent;
 
     use super::*;

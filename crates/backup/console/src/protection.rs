@@ -1,10 +1,10 @@
 //! The banner: the worst alarm, or what is protected if there is none. No I/O.
 
 use eyrie_agent::alarms::{Alarm, Health, unflushed_collections};
-use eyrie_archive::Catalog;
-use eyrie_archive::limits::ROWS_CURRENT_MS;
-use eyrie_archive::rows::RowVerdict;
-use eyrie_repository::wording::{duration, duration_at_least, plural};
+use eyrie_archive::wording::{duration, duration_at_least, plural};
+use eyrie_catalog::Catalog;
+use eyrie_catalog::limits::ROWS_CURRENT_MS;
+use eyrie_catalog::rows::RowVerdict;
 use serde::Serialize;
 
 use crate::ranges::{Range, RangeState};

@@ -1,6 +1,6 @@
 //! What can be restored at which time, and the same in a fixed number of columns.
 
-use eyrie_archive::{Catalog, Cause, MissingData, RevisionRange, TimelineId};
+use eyrie_catalog::{Catalog, Cause, MissingData, RevisionRange, TimelineId};
 use eyrie_text::printable;
 use serde::Serialize;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use eyrie_repository::limits::IDLE_AGE_MAX_MS;
+use eyrie_archive::limits::IDLE_AGE_MAX_MS;
 
 /// Times that a suspect file of Milvus's bucket is checked again before it counts as damaged. Milvus overwrites merged
 /// statistics before it stores their new size, and that moment must not be met every time.

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use clap::Parser;
 use eyrie_agent::{Agent, StartOptions, send_test_notice};
-use eyrie_repository::ErrorKind;
-use eyrie_repository::config::{Config, ConsoleSection};
+use eyrie_archive::ErrorKind;
+use eyrie_archive::config::{Config, ConsoleSection};
 
 use crate::backup::take::stop;
 use crate::backup::{OrExit, Output, refused};

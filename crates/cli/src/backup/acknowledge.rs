@@ -1,11 +1,11 @@
 //! `acknowledge`: accepts the findings that no repair can close, or a standing risk.
 
 use eyrie_agent::assessment::describe;
-use eyrie_archive::assessment::{Evidence, Finding, Limits, assess};
-use eyrie_archive::record::{Acknowledged, CheckState};
-use eyrie_archive::{RecordBody, UnixMillis};
+use eyrie_archive::Result;
 use eyrie_capture::maintenance::requests;
-use eyrie_repository::Result;
+use eyrie_catalog::assessment::{Evidence, Finding, Limits, assess};
+use eyrie_catalog::record::{Acknowledged, CheckState};
+use eyrie_catalog::{RecordBody, UnixMillis};
 use serde_json::json;
 
 use super::settings::Settings;

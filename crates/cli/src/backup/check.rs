@@ -1,11 +1,11 @@
 //! `check`: whether the newest point in time can be restored, and Milvus is well, as an exit code for monitoring.
 
 use eyrie_agent::assessment::{Advisor, Examination, SharedPlace, ShownWarning, describe, limits_with_age};
-use eyrie_archive::assessment::{Answer, Assessment, Finding, Judge, Limits, StoreFault, assess};
-use eyrie_archive::{Catalog, Period, Protection, UnixMillis};
+use eyrie_archive::Archive;
+use eyrie_archive::config::Config;
+use eyrie_catalog::assessment::{Answer, Assessment, Finding, Judge, Limits, StoreFault, assess};
+use eyrie_catalog::{Catalog, Period, Protection, UnixMillis};
 use eyrie_object_storage::crypto::Identities;
-use eyrie_repository::Archive;
-use eyrie_repository::config::Config;
 use eyrie_restore::live::names::CollectionNames;
 use serde_json::{Value, json};
 

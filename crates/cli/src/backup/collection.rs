@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use eyrie_archive::Archive;
+use eyrie_archive::config::Config;
 use eyrie_object_storage::progress::{Event, Reporter};
-use eyrie_repository::Archive;
-use eyrie_repository::config::Config;
 use eyrie_restore::collection::{CollectionRequest, Selection, prepare};
 use serde_json::json;
 

@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 
 use eyrie_agent::assessment::quote;
+use eyrie_archive::config::Config;
+use eyrie_archive::wording::plural;
+use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_basics::UnixMillis;
 use eyrie_capture::maintenance::replica::{Copier, CopyReport};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
-use eyrie_repository::config::Config;
-use eyrie_repository::wording::plural;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
 use eyrie_text::{byte_size, command};
 use serde_json::json;
 

@@ -1,13 +1,13 @@
 //! The requests, traffic and storage of a month, for `show`.
 
-use eyrie_archive::Catalog;
+use eyrie_archive::Archive;
+use eyrie_archive::config::Config;
+use eyrie_archive::wording::duration_at_least;
 use eyrie_basics::UnixMillis;
 use eyrie_capture::maintenance::cost::{BucketCost, monthly_costs, polls_per_month};
 use eyrie_capture::maintenance::traffic::{MILVUS, MeasuredTraffic};
+use eyrie_catalog::Catalog;
 use eyrie_object_storage::bucket::Traffic;
-use eyrie_repository::Archive;
-use eyrie_repository::config::Config;
-use eyrie_repository::wording::duration_at_least;
 use eyrie_text::byte_size;
 use serde_json::{Value, json};
 

@@ -1,11 +1,11 @@
 //! `diff`: what differs between two points in time, or between one and the source.
 
-use eyrie_archive::{PointInTime, TimelineId};
-use eyrie_repository::Result;
-use eyrie_repository::archive::archive_reader::KeySpace;
-use eyrie_repository::archive::point_in_time::parse_until;
-use eyrie_repository::findings::Warning;
-use eyrie_repository::source::Source;
+use eyrie_archive::Result;
+use eyrie_archive::archive::archive_reader::KeySpace;
+use eyrie_archive::archive::point_in_time::parse_until;
+use eyrie_archive::findings::Warning;
+use eyrie_archive::source::Source;
+use eyrie_catalog::{PointInTime, TimelineId};
 use eyrie_restore::history::Differences;
 use eyrie_restore::render::{Finding, Renderer};
 use eyrie_text::command;

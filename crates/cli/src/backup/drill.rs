@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use eyrie_agent::assessment::limits_without_age;
 use eyrie_agent::drill::{self, DrillRequest, MilvusCommand};
-use eyrie_archive::PointInTime;
+use eyrie_archive::config::Config;
+use eyrie_archive::milvus_bucket::MilvusBucket;
+use eyrie_archive::{Archive, Result};
+use eyrie_catalog::PointInTime;
 use eyrie_object_storage::bucket::{Bucket, BucketUrl, SecretSource};
-use eyrie_repository::config::Config;
-use eyrie_repository::milvus_bucket::MilvusBucket;
-use eyrie_repository::{Archive, Result};
 use eyrie_restore::render::Operation;
 use eyrie_restore::whole::{Invocation, ObjectRoot, ObjectsTarget};
 use serde_json::json;

@@ -1,12 +1,12 @@
 //! `expire`: deletes data according to the retention policy and shows the reasons. Extends the locks of what stays.
 
-use eyrie_archive::retention::{Decision, PlannedItem, RetainedItem};
+use eyrie_archive::wording::plural;
+use eyrie_archive::{Archive, Error, ErrorKind};
 use eyrie_capture::maintenance::expire::{self, ExpiryResult, Prepared};
 use eyrie_capture::maintenance::locks;
+use eyrie_catalog::retention::{Decision, PlannedItem, RetainedItem};
 use eyrie_object_storage::bucket::ObjectLock;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::wording::plural;
-use eyrie_repository::{Archive, Error, ErrorKind};
 use eyrie_text::byte_size;
 use serde_json::json;
 

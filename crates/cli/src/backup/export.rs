@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
+use eyrie_archive::Result;
+use eyrie_archive::wording::plural;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::Result;
-use eyrie_repository::wording::plural;
 use eyrie_restore::collection::{ExportPlan, ExportRequest, PreparedExport, RestorePoint, prepare_export};
 use eyrie_restore::render::Operation;
 use serde_json::json;

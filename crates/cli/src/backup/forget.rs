@@ -1,12 +1,12 @@
 //! `forget`: deletes a point in time or a timeline, whatever the retention policy says.
 
 use eyrie_agent::assessment::quote;
-use eyrie_archive::retention::ForgetPlan;
-use eyrie_archive::{Revision, TimelineId};
+use eyrie_archive::Result;
+use eyrie_archive::wording::plural;
 use eyrie_capture::maintenance::expire::Deleted;
 use eyrie_capture::maintenance::forget;
-use eyrie_repository::Result;
-use eyrie_repository::wording::plural;
+use eyrie_catalog::retention::ForgetPlan;
+use eyrie_catalog::{Revision, TimelineId};
 use eyrie_text::command;
 use serde_json::json;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use eyrie_repository::Result;
+use eyrie_archive::Result;
 use eyrie_restore::heal::{self, HealReport, HealRequest, PlannedLoss};
 use eyrie_text::{command, shell_word};
 use serde::Serialize;

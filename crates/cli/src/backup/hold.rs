@@ -1,13 +1,13 @@
 //! `hold` and `release`: keep a point in time under a label, whatever the retention policy says.
 
 use eyrie_agent::assessment::quote;
-use eyrie_archive::holds::{Held, Label, Released};
-use eyrie_archive::rows::RowVerdict;
-use eyrie_archive::{Catalog, PointInTime, RecordBody, Verdict};
+use eyrie_archive::archive::running_backup::is_backup_running;
+use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_capture::maintenance::requests;
 use eyrie_capture::take::await_present;
-use eyrie_repository::archive::running_backup::is_backup_running;
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_catalog::holds::{Held, Label, Released};
+use eyrie_catalog::rows::RowVerdict;
+use eyrie_catalog::{Catalog, PointInTime, RecordBody, Verdict};
 use eyrie_text::command;
 use serde_json::{Value, json};
 
@@ -129,7 +129,7 @@ pub(super) fn text(catalog: &Catalog) -> String {
     if lines.is_empty() { lines } else { format!("\nHolds\n{lines}") }
 }
 
-fn with_verdicts(catalog: &Catalog) -> impl Iterator<Item = (&eyrie_archive::holds::Hold, Verdict)> {
+fn with_verdicts(catalog: &Catalog) -> impl Iterator<Item = (&eyrie_catalog::holds::Hold, Verdict)> {
     catalog.holds().filter_map(|hold| {
         let line = catalog.timeline(hold.held.timeline)?;
         Some((hold, catalog.verdict(line, hold.held.revision)))

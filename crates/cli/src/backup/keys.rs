@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use eyrie_agent::assessment::quote;
-use eyrie_archive::keys::{KeyAccess, KeyPlan};
+use eyrie_archive::archive::key_rings;
+use eyrie_archive::{Archive, Result};
 use eyrie_capture::maintenance::keys::{self, KeyChange};
+use eyrie_catalog::keys::{KeyAccess, KeyPlan};
 use eyrie_object_storage::crypto::Recipients;
-use eyrie_repository::archive::key_rings;
-use eyrie_repository::{Archive, Result};
 use eyrie_text::command;
 use serde_json::{Value, json};
 

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 
 use eyrie_agent::assessment::assess_without_age;
-use eyrie_archive::assessment::{Evidence, Finding, Judge};
-use eyrie_archive::rows::{RowSpan, RowVerdict};
-use eyrie_archive::{
+use eyrie_archive::{Archive, ChosenPoint};
+use eyrie_basics::UnixMillis;
+use eyrie_catalog::assessment::{Evidence, Finding, Judge};
+use eyrie_catalog::rows::{RowSpan, RowVerdict};
+use eyrie_catalog::{
     Catalog, Installation, Installations, MissingData, PointInTime, Reading, RevisionPoint, RevisionRange, Timeline,
     TimelineId,
 };
-use eyrie_basics::UnixMillis;
-use eyrie_milvus::RootFinder;
-use eyrie_milvus_backup::scheduled::LogicalSection;
-use eyrie_milvus_backup::store::{Listed, Store};
-use eyrie_repository::{Archive, ChosenPoint};
+use eyrie_milvus_formats::RootFinder;
+use eyrie_milvus_logical::scheduled::LogicalSection;
+use eyrie_milvus_logical::store::{Listed, Store};
 use eyrie_text::{byte_size, command, plural};
 use serde_json::json;
 
@@ -97,7 +97,7 @@ impl List {
     }
 }
 
-async fn logical(section: &LogicalSection) -> eyrie_milvus_backup::Result<(String, Vec<Listed>)> {
+async fn logical(section: &LogicalSection) -> eyrie_milvus_logical::Result<(String, Vec<Listed>)> {
     let store = Store::open(&section.settings()?.0)?;
     Ok((store.bucket().to_string(), store.list().await?))
 }
@@ -184,7 +184,7 @@ fn text(archive: &Archive, reading: &Reading, installed: &BTreeMap<TimelineId, I
         let state = replica.position.map(|position| format!("as of {}", moment(position.at_ms.0)));
         page += &format!("  replica of archive {}, {}\n", replica.of, state.as_deref().unwrap_or("not copied yet"));
     }
-    let (format, newest) = (catalog.format(), eyrie_archive::limits::FORMAT);
+    let (format, newest) = (catalog.format(), eyrie_catalog::limits::FORMAT);
     if format < newest {
         page += &format!(
             "  format {format}; `{migrate}` describes the move to format {newest}\n",
@@ -294,7 +294,7 @@ fn describe_outages(line: &Timeline) -> String {
     text
 }
 
-fn origin(catalog: &Catalog, spans: &eyrie_archive::RecoverableRanges) -> String {
+fn origin(catalog: &Catalog, spans: &eyrie_catalog::RecoverableRanges) -> String {
     match catalog.timeline(spans.timeline) {
         Some(line) if !line.why.is_empty() => format!(" (began {}: {})", moment(line.began_at_ms.0), line.why),
         Some(line) => format!(" (began {})", moment(line.began_at_ms.0)),

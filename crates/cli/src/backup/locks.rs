@@ -1,10 +1,10 @@
 //! How long Object Lock protects the archive, for `show`.
 
-use eyrie_archive::UnixMillis;
+use eyrie_archive::wording::plural;
+use eyrie_archive::{Archive, Result};
 use eyrie_capture::maintenance::locks::read_last_pass;
+use eyrie_catalog::UnixMillis;
 use eyrie_object_storage::bucket::ObjectLock;
-use eyrie_repository::wording::plural;
-use eyrie_repository::{Archive, Result};
 use eyrie_text::command;
 use serde::Serialize;
 

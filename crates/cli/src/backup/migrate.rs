@@ -1,9 +1,9 @@
 //! `migrate`: moves an archive to the newest format.
 
 use eyrie_agent::assessment::quote;
-use eyrie_archive::limits::FORMAT;
+use eyrie_archive::Result;
 use eyrie_capture::maintenance::migrate::migrate;
-use eyrie_repository::Result;
+use eyrie_catalog::limits::FORMAT;
 use eyrie_text::command;
 use serde_json::json;
 

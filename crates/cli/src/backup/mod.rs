@@ -41,11 +41,11 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{CommandFactory, Parser, Subcommand};
-use eyrie_archive::Reading;
-use eyrie_repository::archive::differs_from_pin;
-use eyrie_repository::archive::readers::{Leasing, finish_releases};
-use eyrie_repository::archive::typed_time::parse_start;
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_archive::archive::differs_from_pin;
+use eyrie_archive::archive::readers::{Leasing, finish_releases};
+use eyrie_archive::archive::typed_time::parse_start;
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_catalog::Reading;
 use eyrie_text::ArchiveFlags;
 
 pub(crate) use self::help::list_main_commands;

@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use eyrie_agent::assessment::quote;
-use eyrie_archive::{Completeness, Entry, HashKind, Sha256, Verdict};
-use eyrie_repository::Result;
-use eyrie_repository::archive::download::is_damage;
-use eyrie_repository::archive::point_objects::PointObjects;
-use eyrie_repository::wording::plural;
+use eyrie_archive::Result;
+use eyrie_archive::archive::download::is_damage;
+use eyrie_archive::archive::point_objects::PointObjects;
+use eyrie_archive::wording::plural;
+use eyrie_catalog::{Completeness, Entry, HashKind, Sha256, Verdict};
 use eyrie_text::{byte_size, command};
 use serde_json::json;
 

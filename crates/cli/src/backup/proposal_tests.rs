@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 
 use clap::Parser;
 use clap::error::ErrorKind::{DisplayHelp, DisplayHelpOnMissingArgumentOrSubcommand, MissingRequiredArgument};
-use eyrie_archive::{MissingData, PointInTime, Revision, TimelineId, UnixMillis};
-use eyrie_repository::RequestedPoint;
-use eyrie_repository::findings::{ArchivedShare, FollowUp, PartialRestore, PartitionSwap, Remedy};
+use eyrie_archive::RequestedPoint;
+use eyrie_archive::findings::{ArchivedShare, FollowUp, PartialRestore, PartitionSwap, Remedy};
+use eyrie_catalog::{MissingData, PointInTime, Revision, TimelineId, UnixMillis};
 use eyrie_restore::render::{Finding, Operation, Renderer};
 use eyrie_text::{ArchiveFlags, MAIN_COMMANDS, ProposedCommand, advice, command, command_name};
 

@@ -1,10 +1,10 @@
 //! Displays the verdict on the newest point in time, in the same words for every command.
 
 use eyrie_agent::assessment::{Advisor, ShownFinding, describe, propose_recovery};
-use eyrie_archive::assessment::{Assessment, EvidenceDepth, Finding, Judge};
-use eyrie_archive::{Catalog, Completeness, Installations, Protection, UnixMillis, Verdict};
-use eyrie_repository::Archive;
-use eyrie_repository::wording::duration;
+use eyrie_archive::Archive;
+use eyrie_archive::wording::duration;
+use eyrie_catalog::assessment::{Assessment, EvidenceDepth, Finding, Judge};
+use eyrie_catalog::{Catalog, Completeness, Installations, Protection, UnixMillis, Verdict};
 use eyrie_text::{command, command_name};
 use serde_json::{Value, json};
 
@@ -152,7 +152,7 @@ fn unflushed(protection: &Protection) -> String {
 
 #[cfg(test)]
 mod tests {
-    use eyrie_archive::{Archived, Installation};
+    use eyrie_catalog::{Archived, Installation};
 
     use super::*;
 

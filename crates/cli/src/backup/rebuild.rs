@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use eyrie_agent::assessment::quote;
-use eyrie_archive::{Catalog, Timeline};
+use eyrie_archive::Result;
+use eyrie_archive::progress::Reporter;
+use eyrie_archive::wording::plural;
 use eyrie_capture::maintenance::lost_catalog::{self, CatalogPlan};
-use eyrie_repository::Result;
-use eyrie_repository::progress::Reporter;
-use eyrie_repository::wording::plural;
+use eyrie_catalog::{Catalog, Timeline};
 use eyrie_text::command;
 use serde_json::json;
 

@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use eyrie_agent::recovery::{PendingRefusal, check_store_is_reached_or_lost, find_store_of_bucket, is_own_bucket};
+use eyrie_archive::config::{Config, QueueConfig};
+use eyrie_archive::milvus_bucket::MilvusBucket;
+use eyrie_archive::queue::apply_queue_switch;
+use eyrie_archive::{Archive, Error, Result};
 use eyrie_disk::datadir::DataDirFormat;
 use eyrie_object_storage::bucket::{Bucket, BucketUrl};
-use eyrie_repository::config::{Config, QueueConfig};
-use eyrie_repository::milvus_bucket::MilvusBucket;
-use eyrie_repository::queue::apply_queue_switch;
-use eyrie_repository::{Archive, Error, Result};
 use eyrie_restore::collection::{CollectionRequest, RestorePoint, Selection};
 use eyrie_restore::limits::BUMP_REVISION;
 use eyrie_restore::render::Operation;

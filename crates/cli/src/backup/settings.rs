@@ -4,15 +4,15 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use eyrie_agent::assessment::Advisor;
-use eyrie_archive::{Catalog, PointInTime, TimelineId, UnixMillis};
+use eyrie_archive::archive::point_in_time::{is_relative, parse_at_or_label};
+use eyrie_archive::archive::running_backup::is_backup_running;
+use eyrie_archive::archive::typed_time::parse_start;
+use eyrie_archive::config::{Config, MilvusSection, check_endpoints};
+use eyrie_archive::{Archive, Error, RequestedPoint, Result, When};
+use eyrie_catalog::{Catalog, PointInTime, TimelineId, UnixMillis};
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl, SecretSource};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::{Event, Reporter};
-use eyrie_repository::archive::point_in_time::{is_relative, parse_at_or_label};
-use eyrie_repository::archive::running_backup::is_backup_running;
-use eyrie_repository::archive::typed_time::parse_start;
-use eyrie_repository::config::{Config, MilvusSection, check_endpoints};
-use eyrie_repository::{Archive, Error, RequestedPoint, Result, When};
 use eyrie_restore::collection::RestorePoint;
 use eyrie_text::{ArchiveFlags, command_name};
 

@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
-use eyrie_archive::rows::RowVerdict;
-use eyrie_archive::{Archived, Catalog, Installation, PointInTime, Revision, Timeline, Verdict};
+use eyrie_archive::archive::archive_reader::KeySpace;
 use eyrie_basics::UnixMillis;
-use eyrie_milvus::{Description, Layout, UnsupportedLayout};
-use eyrie_repository::archive::archive_reader::KeySpace;
+use eyrie_catalog::rows::RowVerdict;
+use eyrie_catalog::{Archived, Catalog, Installation, PointInTime, Revision, Timeline, Verdict};
+use eyrie_milvus_formats::{Description, Layout, UnsupportedLayout};
 use eyrie_text::{byte_size, plural};
 use serde_json::json;
 

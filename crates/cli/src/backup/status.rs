@@ -1,9 +1,9 @@
 //! `status`: are we safe?
 
 use eyrie_agent::assessment::{Examination, SharedPlace, Situation, Summary, find_silent_milvus, warn_of_obstacles};
-use eyrie_archive::UnixMillis;
-use eyrie_archive::assessment::{Finding, Judge, StoreFault, assess};
-use eyrie_milvus::Roots;
+use eyrie_catalog::UnixMillis;
+use eyrie_catalog::assessment::{Finding, Judge, StoreFault, assess};
+use eyrie_milvus_formats::Roots;
 use serde_json::json;
 
 use super::check::AgeFlags;

@@ -3,8 +3,9 @@
 use std::future::Future;
 
 use eyrie_agent::assessment::{Advisor, Examination, describe as describe_finding, limits_without_age, quote};
-use eyrie_archive::assessment::{Assessment, Finding, Judge, assess};
-use eyrie_archive::{Shard, Verdict};
+use eyrie_archive::config::Config;
+use eyrie_archive::wording::plural;
+use eyrie_archive::{Archive, Error, ErrorKind};
 use eyrie_basics::UnixMillis;
 use eyrie_capture::flush::FlushReport;
 use eyrie_capture::objects::shards::ShardSummary;
@@ -12,9 +13,8 @@ use eyrie_capture::snapshot::BackupJob;
 use eyrie_capture::tail::resume;
 use eyrie_capture::tail::run::RunSummary;
 use eyrie_capture::take::take_or_wait;
-use eyrie_repository::config::Config;
-use eyrie_repository::wording::plural;
-use eyrie_repository::{Archive, Error, ErrorKind};
+use eyrie_catalog::assessment::{Assessment, Finding, Judge, assess};
+use eyrie_catalog::{Shard, Verdict};
 use eyrie_text::{byte_size, command};
 
 use super::settings::Settings;
@@ -156,7 +156,7 @@ impl Writing {
         Ok(if is_finished { assessment.answer_for(Judge::Backup).exit_code() } else { FAILED })
     }
 
-    fn print_shard(&self, shard: Shard, done: eyrie_repository::Result<ShardSummary>) -> Exit {
+    fn print_shard(&self, shard: Shard, done: eyrie_archive::Result<ShardSummary>) -> Exit {
         use ErrorKind::{Config, Request, UnsupportedLayout, WriterActive};
         let done = done.map_err(|error| match error.kind {
             Config | Request | UnsupportedLayout | WriterActive => refused(&error),

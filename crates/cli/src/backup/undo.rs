@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::path::PathBuf;
 
+use eyrie_archive::archive::typed_time::{localize_times, parse_end, parse_start};
+use eyrie_archive::config::Config;
+use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_basics::UnixMillis;
-use eyrie_milvus::undo::Fate;
-use eyrie_repository::archive::typed_time::{localize_times, parse_end, parse_start};
-use eyrie_repository::config::Config;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_milvus_formats::undo::Fate;
 use eyrie_restore::collection::undo::{PreparedUndo, UndoPlan, UndoRequest, prepare};
 use eyrie_restore::render::Operation;
 use eyrie_text::{plural, printable};

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_milvus::ObjectClass;
-use eyrie_milvus::consistency::Sum;
-use eyrie_milvus::damage::describe_class;
-use eyrie_milvus::usage::CollectionUsage;
-use eyrie_repository::Result;
-use eyrie_repository::wording::plural;
+use eyrie_archive::Result;
+use eyrie_archive::wording::plural;
+use eyrie_milvus_formats::ObjectClass;
+use eyrie_milvus_formats::consistency::Sum;
+use eyrie_milvus_formats::damage::describe_class;
+use eyrie_milvus_formats::usage::CollectionUsage;
 use eyrie_restore::live::{self, UsageReport};
 use eyrie_text::{byte_size, printable};
 

@@ -3,20 +3,20 @@
 use std::path::PathBuf;
 
 use eyrie_agent::assessment::{Advisor, assess_without_age, describe, quote};
-use eyrie_archive::Shard;
-use eyrie_archive::assessment::{Answer, Assessment, Finding, Judge};
-use eyrie_archive::limits::SHARDS_MAX;
+use eyrie_archive::config::Config;
+use eyrie_archive::milvus_bucket::MilvusBucket;
+use eyrie_archive::progress::Reporter;
+use eyrie_archive::wording::plural;
+use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_capture::maintenance::repair_from::{repair_from, repair_pack_contents};
 use eyrie_capture::maintenance::verify::{self, CheckDepth, Report, shards};
 use eyrie_capture::maintenance::{repair, requests};
 use eyrie_capture::objects::repair::Repaired;
+use eyrie_catalog::Shard;
+use eyrie_catalog::assessment::{Answer, Assessment, Finding, Judge};
+use eyrie_catalog::limits::SHARDS_MAX;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
-use eyrie_repository::config::Config;
-use eyrie_repository::milvus_bucket::MilvusBucket;
-use eyrie_repository::progress::Reporter;
-use eyrie_repository::wording::plural;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
 use eyrie_text::{byte_size, command, command_name};
 use serde_json::json;
 

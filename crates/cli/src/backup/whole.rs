@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use eyrie_repository::config::Config;
-use eyrie_repository::{Archive, ErrorKind, Result};
+use eyrie_archive::config::Config;
+use eyrie_archive::{Archive, ErrorKind, Result};
 use eyrie_restore::collection::narrow_row_counts;
 use eyrie_restore::render::{Operation, Renderer};
 use eyrie_restore::whole::{Invocation, PreparedRestore, Request, RestorePlan, prepare};

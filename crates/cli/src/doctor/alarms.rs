@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use eyrie_agent::SourceCheck;
 use eyrie_agent::alarms::{CriticalFinding, SourceReport};
-use eyrie_repository::config::Config;
+use eyrie_archive::config::Config;
 
 use super::collect::{Members, observe, source_flags};
 use super::model::Observations;

@@ -1,10 +1,10 @@
 //! Whether the configured backup can be restored.
 
 use eyrie_agent::assessment::{Advisor, AgentState, Examination, assess_without_age, describe};
-use eyrie_archive::assessment::{Answer, Judge};
+use eyrie_archive::config::Config;
+use eyrie_archive::{Archive, ErrorKind};
+use eyrie_catalog::assessment::{Answer, Judge};
 use eyrie_object_storage::crypto::Identities;
-use eyrie_repository::config::Config;
-use eyrie_repository::{Archive, ErrorKind};
 
 use super::rules::{Finding, Severity};
 

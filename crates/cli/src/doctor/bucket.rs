@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use eyrie_repository::config::{Config, MilvusSection};
-use eyrie_repository::milvus_bucket::MilvusBucket;
-use eyrie_repository::source::{Source, SourceConfig};
-use eyrie_repository::{Error, Result};
+use eyrie_archive::config::{Config, MilvusSection};
+use eyrie_archive::milvus_bucket::MilvusBucket;
+use eyrie_archive::source::{Source, SourceConfig};
+use eyrie_archive::{Error, Result};
 use eyrie_restore::live::{self, BucketReport, BucketVerdict, DamagedCollection};
 use eyrie_text::{ArchiveFlags, command, plural};
 

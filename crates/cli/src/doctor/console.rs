@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use eyrie_archive::config::Config;
 use eyrie_console::{ClusterView, Finding, Inspector, MemberView};
-use eyrie_repository::config::Config;
 
 use super::collect::{Members, observe, source_flags};
 use super::model::{Observations, ObservedMember};

@@ -3,8 +3,8 @@
 use eyrie_api::client::{Client, Repeat};
 use eyrie_api::etcdserverpb::RangeRequest;
 use eyrie_api::mvccpb::KeyValue;
-use eyrie_milvus::census::Census;
-use eyrie_milvus::{Catalog, Description, Layout, Roots};
+use eyrie_milvus_formats::census::Census;
+use eyrie_milvus_formats::{Catalog, Description, Layout, Roots};
 use eyrie_text::command;
 
 use super::collect::deadline;

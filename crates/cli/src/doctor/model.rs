@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use eyrie_milvus::UnsupportedLayout;
+use eyrie_milvus_formats::UnsupportedLayout;
 use serde::Serialize;
 
 /// All observations.

@@ -1,7 +1,7 @@
 //! Whether Milvus's queue can be read, and how long it lets the backup be away.
 
+use eyrie_archive::config::Config;
 use eyrie_capture::QueueRetention;
-use eyrie_repository::config::Config;
 
 use super::rules::{Finding, Severity};
 

@@ -10,8 +10,8 @@ mod quorum;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use eyrie_milvus::UnsupportedLayout;
-use eyrie_repository::wording::plural;
+use eyrie_archive::wording::plural;
+use eyrie_milvus_formats::UnsupportedLayout;
 use eyrie_text::byte_size;
 use serde::Serialize;
 

@@ -1,6 +1,6 @@
 //! The note on writes that are only in Milvus's message queue, with the ways to protect them.
 
-use eyrie_repository::wording::{duration, plural};
+use eyrie_archive::wording::{duration, plural};
 use eyrie_text::command_name;
 
 use super::model::Metadata;

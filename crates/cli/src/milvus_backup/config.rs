@@ -7,7 +7,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use eyrie_milvus_backup::config::Read;
+use eyrie_milvus_logical::config::Read;
 use eyrie_text::plural;
 use serde_json::{Map, Value, json};
 
@@ -167,7 +167,7 @@ mod tests {
         .into();
         for output in [Output::Text, Output::Json] {
             let file = Some(("backup.yaml".into(), page(&given, false, output)));
-            let read = eyrie_milvus_backup::config::read(&eyrie_milvus_backup::config::ConfigSources {
+            let read = eyrie_milvus_logical::config::read(&eyrie_milvus_logical::config::ConfigSources {
                 file,
                 ..Default::default()
             });

@@ -1,8 +1,8 @@
 //! `list`, `get`, `delete`.
 
-use eyrie_milvus::logical::BackupName;
-use eyrie_milvus_backup::Error;
-use eyrie_milvus_backup::store::{Listed, State, Store};
+use eyrie_milvus_formats::logical::BackupName;
+use eyrie_milvus_logical::Error;
+use eyrie_milvus_logical::store::{Listed, State, Store};
 use eyrie_text::{byte_size, plural};
 use serde_json::json;
 

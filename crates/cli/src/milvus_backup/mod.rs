@@ -16,9 +16,9 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::{Parser, Subcommand};
-use eyrie_milvus_backup::config::{ConfigSources, Read, Settings, read};
-use eyrie_milvus_backup::store::Store;
-use eyrie_milvus_backup::{Error, check, verify};
+use eyrie_milvus_logical::config::{ConfigSources, Read, Settings, read};
+use eyrie_milvus_logical::store::Store;
+use eyrie_milvus_logical::{Error, check, verify};
 use eyrie_text::plural;
 use serde_json::json;
 

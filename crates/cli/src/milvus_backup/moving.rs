@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
-use eyrie_milvus::logical::Renames;
-use eyrie_milvus_backup::config::{ConfigSources, Read, Settings, read};
-use eyrie_milvus_backup::copy::{self, Compared, MovePlan, Moved, Options};
-use eyrie_milvus_backup::create::{self, Strategy};
-use eyrie_milvus_backup::store::State;
-use eyrie_milvus_backup::{Error, ErrorKind, restore};
+use eyrie_milvus_formats::logical::Renames;
+use eyrie_milvus_logical::config::{ConfigSources, Read, Settings, read};
+use eyrie_milvus_logical::copy::{self, Compared, MovePlan, Moved, Options};
+use eyrie_milvus_logical::create::{self, Strategy};
+use eyrie_milvus_logical::store::State;
+use eyrie_milvus_logical::{Error, ErrorKind, restore};
 use eyrie_text::plural;
 use serde_json::json;
 

@@ -1,8 +1,8 @@
 //! `restore`.
 
-use eyrie_milvus::logical::{Renames, bound_live_rows};
-use eyrie_milvus_backup::restore::{self, Action, Changes, Item, Options, Restored};
-use eyrie_milvus_backup::{Clients, Error, ErrorKind};
+use eyrie_milvus_formats::logical::{Renames, bound_live_rows};
+use eyrie_milvus_logical::restore::{self, Action, Changes, Item, Options, Restored};
+use eyrie_milvus_logical::{Clients, Error, ErrorKind};
 use eyrie_text::{byte_size, plural, plural_range};
 use serde_json::{Value, json};
 

@@ -5,14 +5,14 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use eyrie_basics::UnixMillis;
-use eyrie_milvus::ids::{HybridTs, SegmentId};
-use eyrie_milvus::logical::CollectionName;
-use eyrie_milvus::salvage::PrimaryKey;
-use eyrie_milvus::salvage::schema::{ObservedField, Schema, type_name};
-use eyrie_milvus_backup::salvage::{
+use eyrie_milvus_formats::ids::{HybridTs, SegmentId};
+use eyrie_milvus_formats::logical::CollectionName;
+use eyrie_milvus_formats::salvage::PrimaryKey;
+use eyrie_milvus_formats::salvage::schema::{ObservedField, Schema, type_name};
+use eyrie_milvus_logical::salvage::{
     self, FoundCollection, FoundSegment, ImportMethod, Pick, SalvagePlan, Source, Verdict, Wanted,
 };
-use eyrie_milvus_backup::{Clients, Error, ErrorKind};
+use eyrie_milvus_logical::{Clients, Error, ErrorKind};
 use eyrie_text::{byte_size, plural};
 use serde_json::{Value, json};
 

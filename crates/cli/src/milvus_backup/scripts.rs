@@ -1,7 +1,7 @@
 //! The output under the name `milvus-backup`, where scripts expect that of Zilliz's program. Eyrie's own explanations then
 //! go to the standard error.
 
-use eyrie_milvus_backup::store::{Listed, State};
+use eyrie_milvus_logical::store::{Listed, State};
 use serde_json::Value;
 
 use super::Context;

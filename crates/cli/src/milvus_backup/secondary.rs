@@ -1,7 +1,7 @@
 //! `restore secondary`, and its relation to a plain `restore`.
 
-use eyrie_milvus_backup::secondary::{self, Filled, Options, StandbyPlan};
-use eyrie_milvus_backup::{Clients, Error};
+use eyrie_milvus_logical::secondary::{self, Filled, Options, StandbyPlan};
+use eyrie_milvus_logical::{Clients, Error};
 use eyrie_text::{byte_size, plural};
 use serde_json::json;
 

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use eyrie_api::listener::{ListenError, Listener};
-use eyrie_milvus_backup::{Error, ErrorKind, server};
+use eyrie_milvus_logical::{Error, ErrorKind, server};
 use eyrie_object_storage::bucket::SecretSource;
 
 use super::{Context, DONE};

@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use eyrie_agent::time_left::Backlog;
-use eyrie_repository::progress::{Event, Reporter};
-use eyrie_repository::wording::duration;
+use eyrie_archive::progress::{Event, Reporter};
+use eyrie_archive::wording::duration;
 use eyrie_text::{byte_size, plural};
 use serde_json::{Value, json};
 

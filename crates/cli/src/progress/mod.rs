@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 
 use eyrie_agent::time_left::extrapolate;
 use eyrie_basics::UnixMillis;
+use eyrie_deployment::recover::Counts;
 use eyrie_object_storage::progress::{Event, Reporter};
-use eyrie_platform::recover::Counts;
 use eyrie_text::{byte_size, safe_text};
 use indicatif::{HumanDuration, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use eyrie_platform::recover::ProgressLine;
+use eyrie_deployment::recover::ProgressLine;
 use serde_json::json;
 
 use super::{Output, Progress};
@@ -54,7 +54,7 @@ impl WorkerOutput {
 
 #[cfg(test)]
 mod tests {
-    use eyrie_platform::recover::Counts;
+    use eyrie_deployment::recover::Counts;
     use eyrie_test_support::{assert_says, phrase};
 
     use super::*;

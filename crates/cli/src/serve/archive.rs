@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use eyrie_repository::Archive;
-use eyrie_repository::archive::traces::has_backup;
+use eyrie_archive::Archive;
+use eyrie_archive::archive::traces::has_backup;
 use eyrie_server::ArchiveCheck;
 
 /// A bucket is retried for minutes, and the member does not look for its peers meanwhile.
@@ -24,7 +24,7 @@ pub(super) fn check_of(config_file: PathBuf) -> Box<ArchiveCheck> {
     })
 }
 
-async fn describe_backups(config_file: &Path) -> eyrie_repository::Result<Option<String>> {
+async fn describe_backups(config_file: &Path) -> eyrie_archive::Result<Option<String>> {
     let config = crate::config::read(config_file)?;
     for archive in std::iter::once(&config.archive).chain(config.replicas.iter().map(|replica| &replica.archive)) {
         if has_backup(&Archive::open_at(&config, archive)?).await? {

@@ -5,12 +5,12 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
 
 use eyrie_agent::{Agent, StartOptions};
+use eyrie_archive::config::Config;
+use eyrie_archive::progress::{Event, Reporter};
+use eyrie_archive::threads;
 use eyrie_console::Console;
 use eyrie_object_storage::bucket::BucketUrl;
 use eyrie_object_storage::progress;
-use eyrie_repository::config::Config;
-use eyrie_repository::progress::{Event, Reporter};
-use eyrie_repository::threads;
 use eyrie_server::log;
 use tokio::sync::oneshot;
 use yaml_serde::Value;

@@ -1,10 +1,10 @@
 //! The census of collections, and its rule for unflushed writes.
 
-use eyrie_milvus::catalog::CollectionState;
-use eyrie_milvus::census::{Census, IDLE_CHECKPOINT_AGE_MAX_MS};
-use eyrie_milvus::ids::{CollectionId, HybridTs};
-use eyrie_milvus::value::TOMBSTONE;
-use eyrie_milvus::{Catalog, Layout, Roots};
+use eyrie_milvus_formats::catalog::CollectionState;
+use eyrie_milvus_formats::census::{Census, IDLE_CHECKPOINT_AGE_MAX_MS};
+use eyrie_milvus_formats::ids::{CollectionId, HybridTs};
+use eyrie_milvus_formats::value::TOMBSTONE;
+use eyrie_milvus_formats::{Catalog, Layout, Roots};
 
 use crate::common::Fixture;
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_milvus::damage::{DamagedCollection, Sizes};
-use eyrie_milvus::instance::Instance;
-use eyrie_milvus::remedy::{self, Remedy};
-use eyrie_milvus::usage::UsageCounter;
-use eyrie_milvus::{Layout, ObjectClass};
+use eyrie_milvus_formats::damage::{DamagedCollection, Sizes};
+use eyrie_milvus_formats::instance::Instance;
+use eyrie_milvus_formats::remedy::{self, Remedy};
+use eyrie_milvus_formats::usage::UsageCounter;
+use eyrie_milvus_formats::{Layout, ObjectClass};
 
 use crate::common::Fixture;
 

@@ -2,8 +2,8 @@
 //! milvus-proto v2.3.0 to v3.0.0.
 
 #[allow(dead_code, reason = "the fixtures of others are files")]
-use eyrie_milvus::downgrade::{Feature, Unreadable, check};
-use eyrie_milvus::{Layout, Release};
+use eyrie_milvus_formats::downgrade::{Feature, Unreadable, check};
+use eyrie_milvus_formats::{Layout, Release};
 
 use crate::common::Fixture;
 

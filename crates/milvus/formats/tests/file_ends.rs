@@ -1,6 +1,6 @@
 //! A file's own format shows whether its end is missing.
 
-use eyrie_milvus::file_ends::{END_LEN, FileEnd};
+use eyrie_milvus_formats::file_ends::{END_LEN, FileEnd};
 
 const DELETES: &str = "files/delta_log/1/2/3/4";
 const STATISTICS: &str = "files/stats_log/1/2/3/100/4";

@@ -21,5 +21,5 @@ fn generated_code_is_up_to_date() {
         fs::copy(&new, &committed).unwrap();
     }
     let same = fs::read(new).unwrap() == fs::read(committed).unwrap();
-    assert!(same, "meta.rs is outdated: EYRIE_BLESS=1 cargo test -p eyrie-milvus generated::");
+    assert!(same, "meta.rs is outdated: EYRIE_BLESS=1 cargo test -p eyrie-milvus-formats generated::");
 }

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use eyrie_milvus::consistency::KeysToRemove;
-use eyrie_milvus::transform::{Options, Outcome, Queue, Transform};
-use eyrie_milvus::{Catalog, Description, Key, Layout, LossImpact, ObjectRoot, QueueKind, References, Value};
+use eyrie_milvus_formats::consistency::KeysToRemove;
+use eyrie_milvus_formats::transform::{Options, Outcome, Queue, Transform};
+use eyrie_milvus_formats::{Catalog, Description, Key, Layout, LossImpact, ObjectRoot, QueueKind, References, Value};
 
 use crate::common::Fixture;
 

@@ -3,9 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eyrie_milvus::consistency::KeysToRemove;
-use eyrie_milvus::transform::{Options, Queue, Transform};
-use eyrie_milvus::{Catalog, Description, Key, Layout, LossImpact, ObjectRoot, QueueKind, References, Roots, Value};
+use eyrie_milvus_formats::consistency::KeysToRemove;
+use eyrie_milvus_formats::transform::{Options, Queue, Transform};
+use eyrie_milvus_formats::{
+    Catalog, Description, Key, Layout, LossImpact, ObjectRoot, QueueKind, References, Roots, Value,
+};
 use proptest::prelude::*;
 
 use crate::common::Fixture;

@@ -3,16 +3,16 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use eyrie_milvus::broadcast::{Broadcast, BroadcastKind};
-use eyrie_milvus::history::Deployments;
-use eyrie_milvus::ids::{CollectionId, HybridTs, TaskId};
-use eyrie_milvus::logical::stored_segments::StoredSegments;
-use eyrie_milvus::proto::{ImportJob, SegmentInfo};
-use eyrie_milvus::rollback::{Pairs, Rollback};
-use eyrie_milvus::transform::{Options, Queue};
-use eyrie_milvus::undo::find_backfill_target;
-use eyrie_milvus::wal::{Body, LaterChanges, LogMessage, LogPositions, Properties, Replay};
-use eyrie_milvus::{Catalog, Key, Layout, QueueKind, Roots, Transform, TransformReport, Value};
+use eyrie_milvus_formats::broadcast::{Broadcast, BroadcastKind};
+use eyrie_milvus_formats::history::Deployments;
+use eyrie_milvus_formats::ids::{CollectionId, HybridTs, TaskId};
+use eyrie_milvus_formats::logical::stored_segments::StoredSegments;
+use eyrie_milvus_formats::proto::{ImportJob, SegmentInfo};
+use eyrie_milvus_formats::rollback::{Pairs, Rollback};
+use eyrie_milvus_formats::transform::{Options, Queue};
+use eyrie_milvus_formats::undo::find_backfill_target;
+use eyrie_milvus_formats::wal::{Body, LaterChanges, LogMessage, LogPositions, Properties, Replay};
+use eyrie_milvus_formats::{Catalog, Key, Layout, QueueKind, Roots, Transform, TransformReport, Value};
 use prost::Message;
 
 use crate::common::Fixture;

@@ -1,8 +1,10 @@
 //! Detection of deployments, consistency checks and transforms.
 
-use eyrie_milvus::consistency::KeysToRemove;
-use eyrie_milvus::transform::{ChangeReason, Options, Queue, Transform};
-use eyrie_milvus::{Catalog, Change, Layout, LossImpact, ObjectRef, ObjectRoot, References, Roots, UnsupportedLayout};
+use eyrie_milvus_formats::consistency::KeysToRemove;
+use eyrie_milvus_formats::transform::{ChangeReason, Options, Queue, Transform};
+use eyrie_milvus_formats::{
+    Catalog, Change, Layout, LossImpact, ObjectRef, ObjectRoot, References, Roots, UnsupportedLayout,
+};
 
 use crate::common::Fixture;
 
@@ -55,7 +57,7 @@ fn a_sample_is_of_what_is_required() {
     let fixture = fixture("v2_4");
     let layout = &Layout::detect(fixture.pairs())[0];
     let references = References::of(layout.roots.clone(), ObjectRoot::bucket("files"), fixture.pairs());
-    let required = references.iter().filter(eyrie_milvus::ObjectRef::is_irreplaceable).count();
+    let required = references.iter().filter(eyrie_milvus_formats::ObjectRef::is_irreplaceable).count();
     for max in [1, 3, 1000] {
         let (all, sample) = references.sample(max);
         let paths: std::collections::BTreeSet<&String> = sample.iter().map(|object| &object.path).collect();
@@ -223,7 +225,7 @@ fn a_file_of_two_manifests_is_needed_by_the_living_segment() {
     let [dropped, living] = &documents[..] else { panic!("{documents:?}") };
     let first = references.read_document(dropped, long_text);
     let path = "files/insert_log/100/101/lobs/102/_data/a.vx";
-    let seen = |objects: &[eyrie_milvus::ObjectRef]| -> Vec<(String, LossImpact)> {
+    let seen = |objects: &[eyrie_milvus_formats::ObjectRef]| -> Vec<(String, LossImpact)> {
         objects.iter().map(|object| (object.path.clone(), object.need)).collect()
     };
     assert_eq!(seen(&first.added), [(path.to_owned(), LossImpact::DroppedSegment)]);

@@ -12,8 +12,8 @@
 #[path = "common/format_rules.rs"]
 mod format_rules;
 
-use eyrie_milvus::logical::meta::{BackupInfo, STATE_SUCCESS};
-use eyrie_milvus::logical::{BackupName, Grouping, MetaFiles, assemble, layout, read_full};
+use eyrie_milvus_formats::logical::meta::{BackupInfo, STATE_SUCCESS};
+use eyrie_milvus_formats::logical::{BackupName, Grouping, MetaFiles, assemble, layout, read_full};
 use serde_json::Value;
 
 use self::format_rules::breaches;
@@ -200,11 +200,11 @@ proptest::proptest! {
     fn any_bytes_are_a_log_or_none(bytes in proptest::collection::vec(proptest::num::u8::ANY, 0..400)) {
         let mut log = vec![0xbc, 0xfa, 0xff, 0x00];
         log.extend_from_slice(&bytes);
-        let _ = eyrie_milvus::binlog::Log::read(&log).and_then(|log| log.rows());
+        let _ = eyrie_milvus_formats::binlog::Log::read(&log).and_then(|log| log.rows());
         let mut parquet = b"PAR1".to_vec();
         parquet.extend_from_slice(&bytes);
         parquet.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
         parquet.extend_from_slice(b"PAR1");
-        let _ = eyrie_milvus::binlog::Parquet::read(&parquet);
+        let _ = eyrie_milvus_formats::binlog::Parquet::read(&parquet);
     }
 }

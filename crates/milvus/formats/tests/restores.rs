@@ -1,8 +1,8 @@
 //! What a restore does to the keys of Milvus 2.5 to 3.0. Each test names the source of its keys.
 
-use eyrie_milvus::proto::{MsgPosition, PulsarId, SegmentInfo};
-use eyrie_milvus::transform::{ChangeReason, Options, Queue};
-use eyrie_milvus::{Catalog, Layout, ObjectRoot, QueueKind, References, Transform, TransformReport};
+use eyrie_milvus_formats::proto::{MsgPosition, PulsarId, SegmentInfo};
+use eyrie_milvus_formats::transform::{ChangeReason, Options, Queue};
+use eyrie_milvus_formats::{Catalog, Layout, ObjectRoot, QueueKind, References, Transform, TransformReport};
 use prost::Message;
 
 use crate::common::Fixture;

@@ -3,7 +3,7 @@
 mod rows {
     use std::collections::BTreeSet;
 
-    use eyrie_milvus::salvage::{KeyChecksum, KeyPartition, KeyScan, PrimaryKey, SegmentCounts, SegmentOrder};
+    use eyrie_milvus_formats::salvage::{KeyChecksum, KeyPartition, KeyScan, PrimaryKey, SegmentCounts, SegmentOrder};
 
     /// Rows (key and timestamp) and deletes of one segment.
     #[derive(Clone, Default)]
@@ -186,7 +186,7 @@ mod rows {
 }
 
 mod deletes {
-    use eyrie_milvus::salvage::{PrimaryKey, delete};
+    use eyrie_milvus_formats::salvage::{PrimaryKey, delete};
 
     #[test]
     fn deletes_in_all_forms() {
@@ -208,8 +208,8 @@ mod deletes {
 mod schemas {
     use std::collections::{BTreeMap, BTreeSet};
 
-    use eyrie_milvus::binlog::Physical;
-    use eyrie_milvus::salvage::schema::{ObservedField, ObservedSchema, Schema, of_backup};
+    use eyrie_milvus_formats::binlog::Physical;
+    use eyrie_milvus_formats::salvage::schema::{ObservedField, ObservedSchema, Schema, of_backup};
 
     fn seen() -> ObservedSchema {
         let field = |data_type, physical| ObservedField::certain(data_type, Some(physical));
@@ -335,7 +335,7 @@ mod schemas {
 }
 
 mod logs {
-    use eyrie_milvus::binlog::{Descriptor, Ends, EventKind, Log, Physical, Values, log, only};
+    use eyrie_milvus_formats::binlog::{Descriptor, Ends, EventKind, Log, Physical, Values, log, only};
 
     fn at() -> Descriptor {
         Descriptor { collection: 1, partition: 2, segment: 3, field: 4, from: 5, to: 6, data_type: 5 }

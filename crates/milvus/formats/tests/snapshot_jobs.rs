@@ -3,9 +3,9 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use eyrie_milvus::proto::SegmentInfo;
-use eyrie_milvus::transform::{Options, Queue};
-use eyrie_milvus::{Catalog, Layout, QueueKind, Transform, TransformReport};
+use eyrie_milvus_formats::proto::SegmentInfo;
+use eyrie_milvus_formats::transform::{Options, Queue};
+use eyrie_milvus_formats::{Catalog, Layout, QueueKind, Transform, TransformReport};
 use prost::Message;
 
 use crate::common::Fixture;

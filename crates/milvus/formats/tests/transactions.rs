@@ -1,7 +1,7 @@
 //! How the messages of the streaming service become requests.
 
-use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::wal::{Body, LogMessage, Transaction, Transactions};
+use eyrie_milvus_formats::ids::HybridTs;
+use eyrie_milvus_formats::wal::{Body, LogMessage, Transaction, Transactions};
 
 /// The time in milliseconds, the body, and the ID of its transaction.
 type Step = (u64, Body, Option<u64>);

@@ -4,12 +4,12 @@ mod segment;
 
 use std::collections::BTreeSet;
 
-use eyrie_milvus::Error;
-use eyrie_milvus::logical::folders::{collection_of_file, find_conversion_obstacle, name_in_folder};
-use eyrie_milvus::logical::stored_segments::{Removed, log_names};
-use eyrie_milvus::logical::{Grouping, layout};
-use eyrie_milvus::long_texts::LongTextFile;
-use eyrie_milvus::proto::SegmentInfo;
+use eyrie_milvus_formats::Error;
+use eyrie_milvus_formats::logical::folders::{collection_of_file, find_conversion_obstacle, name_in_folder};
+use eyrie_milvus_formats::logical::stored_segments::{Removed, log_names};
+use eyrie_milvus_formats::logical::{Grouping, layout};
+use eyrie_milvus_formats::long_texts::LongTextFile;
+use eyrie_milvus_formats::proto::SegmentInfo;
 
 use self::segment::{DELETES, LONG_TEXTS, MANIFEST, backfilled_files, collection, files, info, vortex_files};
 use self::segment::{noise, prose, read_folder};

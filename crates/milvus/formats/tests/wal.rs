@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use eyrie_milvus::ids::{CollectionId, HybridTs, PartitionId, SegmentId, SegmentPath};
-use eyrie_milvus::wal::{Body, LaterChanges, LogMessage, LogPositions, NewSegment, Properties, Replay};
-use eyrie_milvus::{Key, Roots};
+use eyrie_milvus_formats::ids::{CollectionId, HybridTs, PartitionId, SegmentId, SegmentPath};
+use eyrie_milvus_formats::wal::{Body, LaterChanges, LogMessage, LogPositions, NewSegment, Properties, Replay};
+use eyrie_milvus_formats::{Key, Roots};
 
 use crate::common::Fixture;
 

@@ -1,9 +1,9 @@
 //! What a replay does for Milvus 3.0. Field numbers are those of `schema.proto` in milvus-proto v3.0.0, and of
 //! `data_coord.proto` in Milvus 3.0.0.
 
-use eyrie_milvus::ids::{CollectionId, HybridTs, PartitionId, SegmentId, SegmentPath};
-use eyrie_milvus::wal::{Body, LogMessage, LogPositions, NewSegment, Replay, Rows};
-use eyrie_milvus::{ObjectRoot, Roots};
+use eyrie_milvus_formats::ids::{CollectionId, HybridTs, PartitionId, SegmentId, SegmentPath};
+use eyrie_milvus_formats::wal::{Body, LogMessage, LogPositions, NewSegment, Replay, Rows};
+use eyrie_milvus_formats::{ObjectRoot, Roots};
 
 use crate::common::Fixture;
 

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_milvus::binlog::{Log, Values};
-use eyrie_milvus::ids::CollectionId;
-use eyrie_milvus::logical::meta::{CollectionBackup, CollectionSchema, FieldSchema, PartitionBackup};
-use eyrie_milvus::wal::{LogMessage, NewLog, SegmentBuilder};
+use eyrie_milvus_formats::binlog::{Log, Values};
+use eyrie_milvus_formats::ids::CollectionId;
+use eyrie_milvus_formats::logical::meta::{CollectionBackup, CollectionSchema, FieldSchema, PartitionBackup};
+use eyrie_milvus_formats::wal::{LogMessage, NewLog, SegmentBuilder};
 use prost::encoding::{bytes, uint64};
 
 const VARCHAR: i32 = 21;

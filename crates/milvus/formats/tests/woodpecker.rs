@@ -1,8 +1,8 @@
 //! Where Woodpecker has its keys, and what they say. Sources: `meta/metadata_etcd.go` and `proto/meta.proto` of
 //! Woodpecker v0.1.33.
 
-use eyrie_milvus::wal::{LogPositions, NewWoodpecker, WoodpeckerFormat, WoodpeckerState};
-use eyrie_milvus::{Generation, Key, Layout, RootFinder, Roots};
+use eyrie_milvus_formats::wal::{LogPositions, NewWoodpecker, WoodpeckerFormat, WoodpeckerState};
+use eyrie_milvus_formats::{Generation, Key, Layout, RootFinder, Roots};
 
 use crate::common::Fixture;
 

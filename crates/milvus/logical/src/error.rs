@@ -218,8 +218,8 @@ impl From<storage::Error> for Error {
     }
 }
 
-impl From<eyrie_milvus::Error> for Error {
-    fn from(error: eyrie_milvus::Error) -> Self {
+impl From<eyrie_milvus_formats::Error> for Error {
+    fn from(error: eyrie_milvus_formats::Error) -> Self {
         Self::new(ErrorKind::Damaged, error.to_string())
             .advise("if the file was modified, restore the original; otherwise take another backup")
             .caused_by(error)

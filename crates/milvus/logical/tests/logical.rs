@@ -1,12 +1,12 @@
 //! Logical backups with a fake Milvus: interruptions at every call to the bucket and to Milvus, failing collections,
 //! unlisted binlogs, and imports without rows.
 
-use eyrie_milvus::logical::{BackupName, Filter, Manifest};
-use eyrie_milvus::salvage::PrimaryKey;
-use eyrie_milvus_backup::create::{self, Options};
-use eyrie_milvus_backup::restore::{self, Action};
-use eyrie_milvus_backup::store::State;
-use eyrie_milvus_backup::{ErrorKind, server, verify};
+use eyrie_milvus_formats::logical::{BackupName, Filter, Manifest};
+use eyrie_milvus_formats::salvage::PrimaryKey;
+use eyrie_milvus_logical::create::{self, Options};
+use eyrie_milvus_logical::restore::{self, Action};
+use eyrie_milvus_logical::store::State;
+use eyrie_milvus_logical::{ErrorKind, server, verify};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_test_support::assert_says;
 use futures::TryStreamExt;

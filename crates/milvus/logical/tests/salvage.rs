@@ -3,17 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use eyrie_milvus::binlog::{self, Descriptor, EventKind, Physical, Values};
-use eyrie_milvus::ids::SegmentId;
-use eyrie_milvus::logical::CollectionName;
-use eyrie_milvus::salvage::schema::Schema;
-use eyrie_milvus_backup::config::{ConfigSources, Settings, read};
-use eyrie_milvus_backup::salvage::{
+use eyrie_milvus_formats::binlog::{self, Descriptor, EventKind, Physical, Values};
+use eyrie_milvus_formats::ids::SegmentId;
+use eyrie_milvus_formats::logical::CollectionName;
+use eyrie_milvus_formats::salvage::schema::Schema;
+use eyrie_milvus_logical::config::{ConfigSources, Settings, read};
+use eyrie_milvus_logical::salvage::{
     FoundCollection, FoundSegment, ImportMethod, Pick, Source, Verdict, Wanted, look, plan, read_schema,
     restore_collection,
 };
-use eyrie_milvus_backup::store::Store;
-use eyrie_milvus_backup::{Clients, Error, ErrorKind, Milvus};
+use eyrie_milvus_logical::store::Store;
+use eyrie_milvus_logical::{Clients, Error, ErrorKind, Milvus};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_test_support::{assert_says, phrase};
@@ -268,7 +268,10 @@ async fn each_segment_gets_its_verdict() {
         assert_eq!(segment(&found, 800).verdict, Verdict::Deletes);
         assert_eq!(
             segment(&found, 700).keys,
-            Some((eyrie_milvus::salvage::PrimaryKey::Number(0), eyrie_milvus::salvage::PrimaryKey::Number(39)))
+            Some((
+                eyrie_milvus_formats::salvage::PrimaryKey::Number(0),
+                eyrie_milvus_formats::salvage::PrimaryKey::Number(39)
+            ))
         );
         assert_eq!(segment(&found, 704).times, Some((11, 50)));
     }

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use eyrie_milvus::binlog::{Column, Log, Physical, Values};
-use eyrie_milvus::salvage::schema::Schema;
-use eyrie_milvus_backup::ErrorKind;
-use eyrie_milvus_backup::salvage::Verdict;
+use eyrie_milvus_formats::binlog::{Column, Log, Physical, Values};
+use eyrie_milvus_formats::salvage::schema::Schema;
+use eyrie_milvus_logical::ErrorKind;
+use eyrie_milvus_logical::salvage::Verdict;
 use eyrie_test_support::{assert_says, says};
 use futures::TryStreamExt;
 use parquet::basic::{Compression, ConvertedType, Repetition, Type as PhysicalType};
@@ -241,7 +241,8 @@ fn no_flipped_byte_of_a_compressed_file_ends_the_process() {
     for (position, mask) in (0..file.len()).flat_map(|position| [1, 0x40, 0x80, 0xff].map(|mask| (position, mask))) {
         let mut broken = file.to_vec();
         broken[position] ^= mask;
-        let read = eyrie_milvus::binlog::Parquet::read(&broken).and_then(|parquet| parquet.read_column(0, &broken));
+        let read =
+            eyrie_milvus_formats::binlog::Parquet::read(&broken).and_then(|parquet| parquet.read_column(0, &broken));
         refused += usize::from(read.is_err());
         assert!(read.is_err() || read.is_ok_and(|column| column.valid.len() == 20), "byte {position}");
     }
@@ -254,7 +255,7 @@ async fn regroup(world: &World, id: i64, change: impl Fn(i64, Column) -> Column)
     let mut logs: BTreeMap<i64, Vec<(Physical, Column)>> = BTreeMap::new();
     for (key, bytes) in world.objects().await.into_iter().filter(|(key, _)| key.starts_with(&folder)) {
         let log = Log::read(&bytes).unwrap();
-        let physical = eyrie_milvus::binlog::Ends::of(&log).unwrap().physical.unwrap();
+        let physical = eyrie_milvus_formats::binlog::Ends::of(&log).unwrap().physical.unwrap();
         let field = log.descriptor.field;
         logs.entry(field).or_default().push((physical, change(field, log.column().unwrap())));
         world.maker.bucket.delete(&key).await.unwrap();

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use eyrie_milvus::logical::meta::{BackupInfo, CollectionBackup, FORMAT_SNAPSHOT, SegmentBackup};
-use eyrie_milvus::logical::{BackupName, CollectionName, Manifest, MetaFiles};
-use eyrie_milvus_backup::config::{ConfigSources, Settings, read};
-use eyrie_milvus_backup::secondary::{self, Filled, Options};
-use eyrie_milvus_backup::store::Store;
-use eyrie_milvus_backup::{Clients, ErrorKind, Milvus, Result, server};
+use eyrie_milvus_formats::logical::meta::{BackupInfo, CollectionBackup, FORMAT_SNAPSHOT, SegmentBackup};
+use eyrie_milvus_formats::logical::{BackupName, CollectionName, Manifest, MetaFiles};
+use eyrie_milvus_logical::config::{ConfigSources, Settings, read};
+use eyrie_milvus_logical::secondary::{self, Filled, Options};
+use eyrie_milvus_logical::store::Store;
+use eyrie_milvus_logical::{Clients, ErrorKind, Milvus, Result, server};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_test_support::assert_says;

@@ -4,7 +4,7 @@ use std::fmt::Debug;
 use std::path::PathBuf;
 
 use async_trait::async_trait;
-use eyrie_milvus::wal::WoodpeckerFormat;
+use eyrie_milvus_formats::wal::WoodpeckerFormat;
 
 use crate::rebuild::Sink;
 use crate::{Channel, QueueReader, Result, Retention};

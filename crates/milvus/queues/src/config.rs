@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use eyrie_milvus::QueueKind;
+use eyrie_milvus_formats::QueueKind;
 use eyrie_object_storage::bucket::SecretSource;
 use serde::{Deserialize, Serialize};
 

@@ -4,8 +4,8 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use eyrie_milvus::QueueKind;
-use eyrie_milvus::wal::{LogMessage, LogPositions, WoodpeckerSegments};
+use eyrie_milvus_formats::QueueKind;
+use eyrie_milvus_formats::wal::{LogMessage, LogPositions, WoodpeckerSegments};
 
 use crate::{Error, Result, limits, pulsar, woodpecker};
 

@@ -1,8 +1,8 @@
 //! The IDs that the messages of a rebuilt channel get.
 
 use bytes::Bytes;
-use eyrie_milvus::QueueKind;
-use eyrie_milvus::ids::HybridTs;
+use eyrie_milvus_formats::QueueKind;
+use eyrie_milvus_formats::ids::HybridTs;
 
 use crate::limits::WOODPECKER_SEGMENT_BYTES;
 use crate::message::encode_number;

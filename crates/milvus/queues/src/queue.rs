@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use eyrie_milvus::QueueKind;
+use eyrie_milvus_formats::QueueKind;
 use eyrie_object_storage::bucket::Bucket;
 
 use crate::backend::Backend;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use eyrie_milvus::QueueKind;
+use eyrie_milvus_formats::QueueKind;
 use sha2::{Digest, Sha256};
 
 use crate::message::encode_number;

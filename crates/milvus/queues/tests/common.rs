@@ -8,8 +8,8 @@ use std::io::Read;
 use std::path::Path;
 
 use bytes::Bytes;
-use eyrie_message_queue::{Channel, Message, Queue, QueueConfig, QueueReader, Rebuilt, Result, compare_ids};
-use eyrie_milvus::QueueKind;
+use eyrie_milvus_formats::QueueKind;
+use eyrie_milvus_queues::{Channel, Message, Queue, QueueConfig, QueueReader, Rebuilt, Result, compare_ids};
 use eyrie_object_storage::bucket::Bucket;
 
 /// An ID that rocksmq has given out.

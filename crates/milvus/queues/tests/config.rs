@@ -2,8 +2,8 @@
 
 use std::cmp::Ordering;
 
-use eyrie_message_queue::{ErrorKind, Queue, QueueConfig, SaslMechanism, compare_ids};
-use eyrie_milvus::QueueKind;
+use eyrie_milvus_formats::QueueKind;
+use eyrie_milvus_queues::{ErrorKind, Queue, QueueConfig, SaslMechanism, compare_ids};
 use eyrie_object_storage::bucket::SecretSource;
 use eyrie_text::yaml;
 

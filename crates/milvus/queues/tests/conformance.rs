@@ -1,7 +1,7 @@
 //! What every queue must do.
 
-use eyrie_message_queue::{ErrorKind, Message, Queue, QueueWriter};
-use eyrie_milvus::QueueKind;
+use eyrie_milvus_formats::QueueKind;
+use eyrie_milvus_queues::{ErrorKind, Message, Queue, QueueWriter};
 
 use crate::common::{assert_same, channel, expect, messages, read_all, write};
 

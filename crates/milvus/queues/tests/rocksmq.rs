@@ -4,8 +4,8 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use eyrie_message_queue::ErrorKind;
-use eyrie_milvus::QueueKind;
+use eyrie_milvus_formats::QueueKind;
+use eyrie_milvus_queues::ErrorKind;
 
 use crate::common::{assert_same, channel, messages, number_id, read_all, rocksmq as queue, write};
 use crate::conformance;

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use eyrie_message_queue::{ErrorKind, Message, Needs, Queue, QueueConfig};
-use eyrie_milvus::QueueKind;
+use eyrie_milvus_formats::QueueKind;
+use eyrie_milvus_queues::{ErrorKind, Message, Needs, Queue, QueueConfig};
 use eyrie_object_storage::bucket::Bucket;
 
 use crate::common::{assert_same, channel, messages, read_all, woodpecker as queue, woodpecker_id, write};

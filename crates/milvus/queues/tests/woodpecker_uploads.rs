@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use eyrie_message_queue::{Channel, ErrorKind, Message, Rebuilt, Result};
-use eyrie_milvus::QueueKind;
+use eyrie_milvus_formats::QueueKind;
+use eyrie_milvus_queues::{Channel, ErrorKind, Message, Rebuilt, Result};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::testing::faults::FaultInjector;
 use tokio::time::Instant;

@@ -1,11 +1,11 @@
 //! What alarms follow from.
 
-use eyrie_archive::assessment::{DamagedFiles, Evidence, Finding, Limits, StoreFault};
-use eyrie_archive::catalog::Past;
-use eyrie_archive::record::Drilled;
-use eyrie_archive::{Catalog, Cause, MissingData, Protection, Reading, RevisionPoint, RevisionRange, UnixMillis};
+use eyrie_archive::wording::duration;
 use eyrie_capture::flush::Trouble;
-use eyrie_repository::wording::duration;
+use eyrie_catalog::assessment::{DamagedFiles, Evidence, Finding, Limits, StoreFault};
+use eyrie_catalog::catalog::Past;
+use eyrie_catalog::record::Drilled;
+use eyrie_catalog::{Catalog, Cause, MissingData, Protection, Reading, RevisionPoint, RevisionRange, UnixMillis};
 
 use super::ReplicaFacts;
 use crate::job_history::JobState;

@@ -1,8 +1,8 @@
 //! Assesses the facts, and collects the alarms.
 
-use eyrie_archive::Protection;
-use eyrie_archive::assessment::{Answer, Assessment, Judge, Limits, assess};
-use eyrie_repository::wording::duration;
+use eyrie_archive::wording::duration;
+use eyrie_catalog::Protection;
+use eyrie_catalog::assessment::{Answer, Assessment, Judge, Limits, assess};
 
 use super::facts::{Facts, Phase};
 use super::of_agent::late_jobs;

@@ -17,8 +17,8 @@ mod wording;
 
 use std::borrow::Cow;
 
-use eyrie_archive::Protection;
-use eyrie_archive::assessment::{Answers, Assessment};
+use eyrie_catalog::Protection;
+use eyrie_catalog::assessment::{Answers, Assessment};
 use serde::{Deserialize, Serialize};
 use strum::{IntoStaticStr, VariantArray};
 

@@ -1,7 +1,7 @@
 //! The alarms about the agent's own work. They say nothing about whether a restore would succeed now.
 
-use eyrie_repository::limits::WRITER_QUIET;
-use eyrie_repository::wording::duration;
+use eyrie_archive::limits::WRITER_QUIET;
+use eyrie_archive::wording::duration;
 
 use super::facts::{Facts, JobFacts, Phase, WaitingJob};
 use super::health::AlarmContext;

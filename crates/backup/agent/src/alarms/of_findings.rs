@@ -1,9 +1,9 @@
 //! The alarm of each finding. A finding has none only while another alarm says the same.
 
-use eyrie_archive::assessment::{DamagedFiles, EvidenceDepth, Finding, StoreFault};
-use eyrie_archive::record::{CheckState, Drilled, WriteCheck};
-use eyrie_archive::{LossCause, MissingData, SourceLoss, Verdict};
-use eyrie_repository::wording::{duration, plural};
+use eyrie_archive::wording::{duration, plural};
+use eyrie_catalog::assessment::{DamagedFiles, EvidenceDepth, Finding, StoreFault};
+use eyrie_catalog::record::{CheckState, Drilled, WriteCheck};
+use eyrie_catalog::{LossCause, MissingData, SourceLoss, Verdict};
 use eyrie_text::command;
 
 use super::facts::{Phase, SILENCE_MAX_MS};

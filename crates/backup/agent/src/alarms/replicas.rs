@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_archive::assessment::{Finding, ReplicaFault};
-use eyrie_archive::{Catalog, Protection, Revision, UnixMillis};
-use eyrie_repository::config::ReplicaSection;
-use eyrie_repository::wording::{duration, plural};
+use eyrie_archive::config::ReplicaSection;
+use eyrie_archive::wording::{duration, plural};
+use eyrie_catalog::assessment::{Finding, ReplicaFault};
+use eyrie_catalog::{Catalog, Protection, Revision, UnixMillis};
 use eyrie_text::command;
 use serde::Serialize;
 

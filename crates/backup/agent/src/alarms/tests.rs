@@ -1,13 +1,13 @@
-use eyrie_archive::assessment::{Answer, DamagedFiles, EvidenceDepth, Finding, Judge, Limits};
-use eyrie_archive::catalog::Past;
-use eyrie_archive::default_restore::DefaultRestore;
-use eyrie_archive::record::{CheckState, CheckedWrites, Collection, Unflushed, WriteCheck};
-use eyrie_archive::rows::{RowGap, RowProtection};
-use eyrie_archive::{
+use eyrie_capture::flush::{Failure, FailureKind, Trouble};
+use eyrie_catalog::assessment::{Answer, DamagedFiles, EvidenceDepth, Finding, Judge, Limits};
+use eyrie_catalog::catalog::Past;
+use eyrie_catalog::default_restore::DefaultRestore;
+use eyrie_catalog::record::{CheckState, CheckedWrites, Collection, Unflushed, WriteCheck};
+use eyrie_catalog::rows::{RowGap, RowProtection};
+use eyrie_catalog::{
     Completeness, KeysNeeded, LostData, MissingData, Protection, Revision, Seq, SourceLoss, TimelineId, UnixMillis,
     Verdict,
 };
-use eyrie_capture::flush::{Failure, FailureKind, Trouble};
 
 use super::*;
 use crate::{JobResult, JobState};
@@ -94,7 +94,7 @@ fn with_loss() -> Facts {
         revision: Revision(5),
         at_ms: None,
         what,
-        cause: eyrie_archive::LossCause::Unknown,
+        cause: eyrie_catalog::LossCause::Unknown,
         earlier_drops: None,
     };
     with_protection(|known| known.loss = Some(loss))

@@ -1,6 +1,6 @@
 //! Decides which notices to send: one when an alarm begins, and one when it ends.
 
-use eyrie_archive::assessment::Finding;
+use eyrie_catalog::assessment::Finding;
 use serde::{Deserialize, Serialize};
 
 use super::{Alarm, AlarmKind, Health};

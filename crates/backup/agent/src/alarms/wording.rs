@@ -1,7 +1,7 @@
 //! Lists and messages in the sentences of alarms and of the console.
 
-use eyrie_archive::record::Unflushed;
-use eyrie_repository::wording::duration;
+use eyrie_archive::wording::duration;
+use eyrie_catalog::record::Unflushed;
 
 /// Collections that a sentence names; the others are counted.
 const COLLECTIONS_NAMED: usize = 3;

@@ -2,8 +2,8 @@
 
 use std::net::Ipv4Addr;
 
-use eyrie_archive::assessment::{Finding, StoreFault};
-use eyrie_repository::config::Config;
+use eyrie_archive::config::Config;
+use eyrie_catalog::assessment::{Finding, StoreFault};
 use serde::Deserialize;
 
 use crate::alarms::AlarmKind;

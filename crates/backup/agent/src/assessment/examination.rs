@@ -1,11 +1,11 @@
 //! The evidence of a command that looks at a backup from outside.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::assessment::{Evidence, Finding, StoreFault};
-use eyrie_archive::{Catalog, Reading, UnixMillis};
-use eyrie_repository::archive::running_backup::is_backup_running;
-use eyrie_repository::config::Config;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_archive::archive::running_backup::is_backup_running;
+use eyrie_archive::config::Config;
+use eyrie_archive::{Archive, Error, ErrorKind, Result};
+use eyrie_catalog::assessment::{Evidence, Finding, StoreFault};
+use eyrie_catalog::{Catalog, Reading, UnixMillis};
 
 use super::{AgentState, ReplicaCopy, agent_page, find_store_fault, replicas};
 use crate::Followed;

@@ -13,9 +13,9 @@ mod store;
 mod summary;
 mod words;
 
-use eyrie_archive::UnixMillis;
-use eyrie_archive::assessment::{Assessment, Evidence, Limits, assess};
-use eyrie_repository::config::Config;
+use eyrie_archive::config::Config;
+use eyrie_catalog::UnixMillis;
+use eyrie_catalog::assessment::{Assessment, Evidence, Limits, assess};
 
 pub use self::examination::Examination;
 pub use self::obstacles::warn_of_obstacles;

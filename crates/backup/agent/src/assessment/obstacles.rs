@@ -1,11 +1,11 @@
 //! Names the collections that only a recovery of the whole Milvus can bring back, while they still exist.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_milvus::catalog::ImportObstacle;
-use eyrie_milvus::{Catalog, Roots};
-use eyrie_repository::Result;
-use eyrie_repository::config::Config;
-use eyrie_repository::source::Source;
+use eyrie_archive::Result;
+use eyrie_archive::config::Config;
+use eyrie_archive::source::Source;
+use eyrie_milvus_formats::catalog::ImportObstacle;
+use eyrie_milvus_formats::{Catalog, Roots};
 use eyrie_text::{advice, command, command_name, printable};
 
 use super::ShownWarning;

@@ -5,8 +5,8 @@ use std::net::{IpAddr, ToSocketAddrs};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use eyrie_archive::config::{Config, MilvusSection, QueueConfig};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
-use eyrie_repository::config::{Config, MilvusSection, QueueConfig};
 
 /// What an archive shares with Milvus. Formats as the rest of a sentence that begins with "the archive is".
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,10 +1,10 @@
 //! Examines a replica by reading it.
 
-use eyrie_archive::assessment::{Finding, ReplicaFault};
-use eyrie_archive::{ArchiveId, Catalog, UnixMillis};
+use eyrie_archive::config::{Config, ReplicaSection};
+use eyrie_archive::{Archive, ErrorKind};
+use eyrie_catalog::assessment::{Finding, ReplicaFault};
+use eyrie_catalog::{ArchiveId, Catalog, UnixMillis};
 use eyrie_object_storage::crypto::Identities;
-use eyrie_repository::config::{Config, ReplicaSection};
-use eyrie_repository::{Archive, ErrorKind};
 
 use super::{Examination, ReplicaCopy, describe};
 use crate::limits::REPLICA_READ_LIMIT;

@@ -1,13 +1,13 @@
 //! Finds out whether the configured store is the one whose history the archive has, and whether Milvus runs on it.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::Catalog;
-use eyrie_archive::assessment::{Finding, StoreFault};
+use eyrie_archive::config::Config;
+use eyrie_archive::receipt::RestoreReceipt;
+use eyrie_archive::source::Source;
+use eyrie_archive::{Archive, Result};
 use eyrie_capture::tail::continuity::find_other_history;
-use eyrie_repository::config::Config;
-use eyrie_repository::receipt::RestoreReceipt;
-use eyrie_repository::source::Source;
-use eyrie_repository::{Archive, Result};
+use eyrie_catalog::Catalog;
+use eyrie_catalog::assessment::{Finding, StoreFault};
 use eyrie_restore::live::RunningMilvus;
 
 use crate::limits::STORE_READ_LIMIT;

@@ -2,14 +2,14 @@
 
 use std::fmt;
 
-use eyrie_archive::assessment::{Answer, Answers, Assessment, EvidenceDepth, Finding, Judge, Question, Subject};
-use eyrie_archive::catalog::Past;
-use eyrie_archive::default_restore::DefaultRestore;
-use eyrie_archive::reach::Reach;
-use eyrie_archive::record::Drilled;
-use eyrie_archive::{Catalog, Completeness, Protection, UnixMillis};
-use eyrie_repository::config::Config;
-use eyrie_repository::wording::duration;
+use eyrie_archive::config::Config;
+use eyrie_archive::wording::duration;
+use eyrie_catalog::assessment::{Answer, Answers, Assessment, EvidenceDepth, Finding, Judge, Question, Subject};
+use eyrie_catalog::catalog::Past;
+use eyrie_catalog::default_restore::DefaultRestore;
+use eyrie_catalog::reach::Reach;
+use eyrie_catalog::record::Drilled;
+use eyrie_catalog::{Catalog, Completeness, Protection, UnixMillis};
 use eyrie_text::{byte_size, command, safe_text};
 use serde::Serialize;
 
@@ -311,7 +311,7 @@ impl Situation<'_> {
         };
         let oldest = oldest_ms.to_readable();
         match continuous_since_ms {
-            Some(since_ms) if since_ms.since(oldest_ms) < eyrie_archive::limits::ROWS_CURRENT_MS => {
+            Some(since_ms) if since_ms.since(oldest_ms) < eyrie_catalog::limits::ROWS_CURRENT_MS => {
                 format!("any time since {}", since_ms.to_readable())
             }
             Some(since_ms) => format!("any time since {}, and some times since {oldest}", since_ms.to_readable()),

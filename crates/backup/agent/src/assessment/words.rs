@@ -1,12 +1,12 @@
 //! The sentence and the next step of each finding.
 
-use eyrie_archive::assessment::{DamagedFiles, EvidenceDepth, Finding, ReplicaFault, StoreFault};
-use eyrie_archive::record::{DrillCheck, Drilled, SegmentFault, SegmentFaultKind};
-use eyrie_archive::{MissingData, Revision, SourceLoss, TimelineId, Verdict};
-use eyrie_milvus::object::is_of_snapshot;
-use eyrie_repository::archive::point_in_time::format_at;
-use eyrie_repository::wording::{duration, plural};
-use eyrie_repository::write_checks::{advise_on_write_check, describe_write_check};
+use eyrie_archive::archive::point_in_time::format_at;
+use eyrie_archive::wording::{duration, plural};
+use eyrie_archive::write_checks::{advise_on_write_check, describe_write_check};
+use eyrie_catalog::assessment::{DamagedFiles, EvidenceDepth, Finding, ReplicaFault, StoreFault};
+use eyrie_catalog::record::{DrillCheck, Drilled, SegmentFault, SegmentFaultKind};
+use eyrie_catalog::{MissingData, Revision, SourceLoss, TimelineId, Verdict};
+use eyrie_milvus_formats::object::is_of_snapshot;
 use eyrie_text::{ProposedCommand, add_typed_flags, command, command_name};
 
 /// What to do about [`Finding::MilvusMoved`].

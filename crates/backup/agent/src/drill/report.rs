@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use eyrie_archive::limits::NAMED_MAX;
-use eyrie_archive::record::{ComparisonTurn, DamagedFile, Depth, DrillCheck, DrillScope, Drilled, Verified};
-use eyrie_archive::{RecordBody, Revision, Seq, TimelineId, UnixMillis};
-use eyrie_repository::findings::Warning;
-use eyrie_repository::wording::duration;
+use eyrie_archive::findings::Warning;
+use eyrie_archive::wording::duration;
+use eyrie_catalog::limits::NAMED_MAX;
+use eyrie_catalog::record::{ComparisonTurn, DamagedFile, Depth, DrillCheck, DrillScope, Drilled, Verified};
+use eyrie_catalog::{RecordBody, Revision, Seq, TimelineId, UnixMillis};
 use eyrie_restore::collection::compare::{ComparisonReport, describe_unresolved};
 use eyrie_restore::render::Findings;
 use eyrie_restore::whole::{Digest, RowsPlan, Rpo};

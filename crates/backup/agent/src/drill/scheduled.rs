@@ -1,8 +1,8 @@
 //! The drill that the agent's job and the console's button run.
 
-use eyrie_archive::SourceLoss;
-use eyrie_repository::config::Config;
-use eyrie_repository::{Error, ErrorKind, RequestedPoint, Result};
+use eyrie_archive::config::Config;
+use eyrie_archive::{Error, ErrorKind, RequestedPoint, Result};
+use eyrie_catalog::SourceLoss;
 use eyrie_restore::render::{Operation, Renderer};
 use eyrie_restore::whole::Invocation;
 

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use eyrie_repository::scratch::Scratch;
-use eyrie_repository::source::{Source, SourceConfig};
+use eyrie_archive::scratch::Scratch;
+use eyrie_archive::source::{Source, SourceConfig};
 use eyrie_restore::limits::RESTORED_QUOTA;
 use eyrie_restore::open::MEMBER_NAME;
 use eyrie_restore::ports::free_ports;

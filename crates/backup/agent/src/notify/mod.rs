@@ -10,11 +10,11 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use eyrie_archive::config::{Config, Target};
+use eyrie_archive::progress::Reporter;
 use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::cause;
 use eyrie_object_storage::ids;
-use eyrie_repository::config::{Config, Target};
-use eyrie_repository::progress::Reporter;
 use futures::future::join_all;
 use serde::Serialize;
 use tokio::sync::mpsc;

@@ -112,7 +112,7 @@ fn prepare_event(url: &mut Url, notice: &Notice, text: &str) -> Result<Value, Ag
     Ok(json!({
         "routing_key": key,
         "event_action": if is_end { "resolve" } else { "trigger" },
-        "dedup_key": eyrie_archive::Sha256::of(format!("{} {name}", notice.archive).as_bytes()).to_string(),
+        "dedup_key": eyrie_catalog::Sha256::of(format!("{} {name}", notice.archive).as_bytes()).to_string(),
         "payload": {
             "summary": text.chars().take(SUMMARY_CHARS_MAX).collect::<String>(),
             "source": notice.host,

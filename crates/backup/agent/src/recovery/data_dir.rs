@@ -10,11 +10,11 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use eyrie_archive::{Error, Result};
 use eyrie_disk::atomic;
 use eyrie_disk::bbolt::Database;
 use eyrie_disk::datadir::{DataDir, Kind};
 use eyrie_object_storage::owner::Owner;
-use eyrie_repository::{Error, Result};
 
 const STAGING: &str = ".eyrie-recover";
 /// The beginning of the names of folders with earlier content.

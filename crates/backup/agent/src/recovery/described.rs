@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{TimelineId, UnixMillis};
+use eyrie_archive::archive::setup::Setup;
+use eyrie_archive::source::local::{LocalStore, StoreKind, list_listeners};
+use eyrie_archive::{Archive, Result};
+use eyrie_catalog::{TimelineId, UnixMillis};
 use eyrie_disk::atomic;
 use eyrie_disk::datadir::{DataDir, DataDirFormat};
-use eyrie_repository::archive::setup::Setup;
-use eyrie_repository::source::local::{LocalStore, StoreKind, list_listeners};
-use eyrie_repository::{Archive, Result};
 use eyrie_restore::whole::{MetadataTarget, can_create_in};
 
 use super::live::find_last_used;

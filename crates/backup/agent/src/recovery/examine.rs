@@ -4,16 +4,16 @@ use std::path::Path;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{PointInTime, SourceLoss};
-use eyrie_milvus::damage::advise_on_snapshots;
-use eyrie_milvus::{ObjectClass, QueueKind};
+use eyrie_archive::archive::point_in_time::format_at;
+use eyrie_archive::config::QueueConfig;
+use eyrie_archive::{Error, ErrorKind, RequestedPoint, Result, WritesEnd};
+use eyrie_catalog::{PointInTime, SourceLoss};
+use eyrie_deployment::limits::ARCHIVED_WITHIN;
+use eyrie_deployment::recover::task::{Archive, Collection, Damage, Findings, Live, Loss, Preview, StoredPointChoice};
+use eyrie_deployment::recover::{SignsOfLife, parse_release};
+use eyrie_milvus_formats::damage::advise_on_snapshots;
+use eyrie_milvus_formats::{ObjectClass, QueueKind};
 use eyrie_object_storage::bucket::BucketUrl;
-use eyrie_platform::limits::ARCHIVED_WITHIN;
-use eyrie_platform::recover::task::{Archive, Collection, Damage, Findings, Live, Loss, Preview, StoredPointChoice};
-use eyrie_platform::recover::{SignsOfLife, parse_release};
-use eyrie_repository::archive::point_in_time::format_at;
-use eyrie_repository::config::QueueConfig;
-use eyrie_repository::{Error, ErrorKind, RequestedPoint, Result, WritesEnd};
 use eyrie_restore::collection::narrow_row_counts;
 use eyrie_restore::live::BucketVerdict;
 use eyrie_restore::whole::{FreeSpace, RestorePlan};
@@ -198,7 +198,7 @@ impl Worker {
 
         let counts = narrow_row_counts(&recovered.open_archive()?, &plan).await;
         let with_count = |expected: &Expected| Collection {
-            counted: counts.get(&eyrie_milvus::ids::CollectionId(expected.id)).cloned(),
+            counted: counts.get(&eyrie_milvus_formats::ids::CollectionId(expected.id)).cloned(),
             ..collection(expected)
         };
         let restored_roots = plan.milvus.iter().map(|milvus| milvus.root.clone());

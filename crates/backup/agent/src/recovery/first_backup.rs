@@ -3,13 +3,13 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::Shard;
+use eyrie_archive::config::Config;
+use eyrie_archive::progress::{self, Event};
+use eyrie_archive::{ErrorKind, Result};
 use eyrie_capture::snapshot::BackupJob;
+use eyrie_catalog::Shard;
+use eyrie_deployment::recover::task::Taken;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_platform::recover::task::Taken;
-use eyrie_repository::config::Config;
-use eyrie_repository::progress::{self, Event};
-use eyrie_repository::{ErrorKind, Result};
 
 /// Copies the objects of one shard into the archive, or continues that.
 ///

@@ -3,23 +3,23 @@
 use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::assessment::{Evidence, Finding, Judge};
-use eyrie_archive::record::MilvusSummary;
-use eyrie_archive::{Catalog, Reading, Revision, SourceLoss, Timeline, TimelineId, UnixMillis};
-use eyrie_message_queue::{Queue, QueueConfig};
-use eyrie_milvus::census::{Census, WriteState};
-use eyrie_milvus::wal::LogPositions;
-use eyrie_milvus::{Description, Key, Layout};
+use eyrie_archive::archive::archive_reader::KeySpace;
+use eyrie_archive::archive::running_backup::is_backup_running;
+use eyrie_archive::config::Config;
+use eyrie_archive::milvus_bucket::{MilvusBucket, ROOT_DEFAULT};
+use eyrie_archive::queue::{has_checkpoints, locate_queue};
+use eyrie_archive::source::Source;
+use eyrie_archive::{Archive, Error, ErrorKind, Result};
+use eyrie_catalog::assessment::{Evidence, Finding, Judge};
+use eyrie_catalog::record::MilvusSummary;
+use eyrie_catalog::{Catalog, Reading, Revision, SourceLoss, Timeline, TimelineId, UnixMillis};
+use eyrie_deployment::recover::task::Failure;
+use eyrie_milvus_formats::census::{Census, WriteState};
+use eyrie_milvus_formats::wal::LogPositions;
+use eyrie_milvus_formats::{Description, Key, Layout};
+use eyrie_milvus_queues::{Queue, QueueConfig};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_platform::recover::task::Failure;
-use eyrie_repository::archive::archive_reader::KeySpace;
-use eyrie_repository::archive::running_backup::is_backup_running;
-use eyrie_repository::config::Config;
-use eyrie_repository::milvus_bucket::{MilvusBucket, ROOT_DEFAULT};
-use eyrie_repository::queue::{has_checkpoints, locate_queue};
-use eyrie_repository::source::Source;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
 use eyrie_restore::heal::{self, HealReport, HealRequest, PreparedHeal};
 use eyrie_restore::limits::BUMP_REVISION;
 use eyrie_restore::live::{self, BucketReport};
@@ -122,7 +122,7 @@ impl LiveStore {
     /// The collections, with the rows that Milvus has flushed.
     pub(super) fn collections(&self) -> Vec<Expected> {
         let Some(layout) = &self.layout else { return Vec::new() };
-        let catalog = eyrie_milvus::Catalog::read(&layout.roots, self.keys.iter());
+        let catalog = eyrie_milvus_formats::Catalog::read(&layout.roots, self.keys.iter());
         let mut all = Expected::all_of(&Description::of(layout, &catalog), &[]);
         all.iter_mut().for_each(|collection| collection.lacks_deletes = true);
         all

@@ -1,11 +1,11 @@
 //! What must be installed on an empty machine before a recovery, by the archive alone.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{PointInTime, TimelineId};
-use eyrie_milvus::Layout;
+use eyrie_archive::source::local::StoreKind;
+use eyrie_archive::{Archive, Result};
+use eyrie_catalog::{PointInTime, TimelineId};
+use eyrie_milvus_formats::Layout;
 use eyrie_object_storage::bucket::BucketUrl;
-use eyrie_repository::source::local::StoreKind;
-use eyrie_repository::{Archive, Result};
 use eyrie_text::safe_text;
 
 use super::live::find_last_used;

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{Catalog, TimelineId};
+use eyrie_archive::Result;
+use eyrie_archive::config::{Config, QueueConfig};
+use eyrie_catalog::{Catalog, TimelineId};
+use eyrie_deployment::recover::Part;
+use eyrie_deployment::recover::task::{Findings, Preview, StoredPointChoice};
 use eyrie_object_storage::progress::Reporter;
-use eyrie_platform::recover::Part;
-use eyrie_platform::recover::task::{Findings, Preview, StoredPointChoice};
-use eyrie_repository::Result;
-use eyrie_repository::config::{Config, QueueConfig};
 
 use super::live::read_catalog;
 use super::stopped::prove_stopped;

@@ -1,11 +1,11 @@
 //! Recognizes the bucket of the archived Milvus in the target of a restore, however that was named.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::UnixMillis;
+use eyrie_archive::Archive;
+use eyrie_archive::archive::setup::normalize_endpoint;
+use eyrie_archive::config::{Config, MilvusSection};
+use eyrie_catalog::UnixMillis;
 use eyrie_object_storage::bucket::BucketUrl;
-use eyrie_repository::Archive;
-use eyrie_repository::archive::setup::normalize_endpoint;
-use eyrie_repository::config::{Config, MilvusSection};
 use eyrie_restore::whole::{ObjectMode, Request};
 
 /// Whether the objects go to where this Milvus has its own.

@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{SourceLoss, TimelineId};
+use eyrie_archive::config::{Config, QueueConfig};
+use eyrie_archive::findings::Warning;
+use eyrie_archive::milvus_bucket::{MilvusBucket, ROOT_DEFAULT};
+use eyrie_archive::{Archive, Error, RequestedPoint, Result};
+use eyrie_catalog::{SourceLoss, TimelineId};
+use eyrie_deployment::init::Locations;
+use eyrie_deployment::recover::task::{Order, PROTOCOL, Rehearsed, StoredPointChoice, Task};
+use eyrie_deployment::recover::{Diagnosis, Host, Options, Step};
 use eyrie_object_storage::bucket::Secret;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_platform::init::Locations;
-use eyrie_platform::recover::task::{Order, PROTOCOL, Rehearsed, StoredPointChoice, Task};
-use eyrie_platform::recover::{Diagnosis, Host, Options, Step};
-use eyrie_repository::config::{Config, QueueConfig};
-use eyrie_repository::findings::Warning;
-use eyrie_repository::milvus_bucket::{MilvusBucket, ROOT_DEFAULT};
-use eyrie_repository::{Archive, Error, RequestedPoint, Result};
 use eyrie_restore::limits::BUMP_REVISION;
 use eyrie_restore::whole::{
     Changes, ClusterTarget, Invocation, MetadataTarget, ObjectMode, ObjectsTarget, OldQueue, OldQueueUse, QueueTarget,

@@ -5,18 +5,18 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{PointInTime, TimelineId};
-use eyrie_message_queue::{Queue, QueueConfig};
-use eyrie_milvus::QueueKind;
-use eyrie_milvus::ids::CollectionId;
+use eyrie_archive::archive::archive_reader::{nameless, temporary_fault};
+use eyrie_archive::archive::point_in_time::parse_at_or_label;
+use eyrie_archive::archive::rows::RowCache;
+use eyrie_archive::scratch::Scratch;
+use eyrie_archive::{Archive, Error, ErrorKind, RequestedPoint, Result, When};
+use eyrie_catalog::{PointInTime, TimelineId};
+use eyrie_deployment::recover::task::{Restored, Snapshot, StoredPointChoice, Written};
+use eyrie_milvus_formats::QueueKind;
+use eyrie_milvus_formats::ids::CollectionId;
+use eyrie_milvus_queues::{Queue, QueueConfig};
 use eyrie_object_storage::ErrorKind::{Denied, Expired, Unavailable};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_platform::recover::task::{Restored, Snapshot, StoredPointChoice, Written};
-use eyrie_repository::archive::archive_reader::{nameless, temporary_fault};
-use eyrie_repository::archive::point_in_time::parse_at_or_label;
-use eyrie_repository::archive::rows::RowCache;
-use eyrie_repository::scratch::Scratch;
-use eyrie_repository::{Archive, Error, ErrorKind, RequestedPoint, Result, When};
 use eyrie_restore::limits::BUMP_REVISION;
 use eyrie_restore::render::{Operation, Renderer};
 use eyrie_restore::whole::{

@@ -1,9 +1,9 @@
 //! Keeps the content of objects that a recovery replaces, in a folder below Milvus's root path.
 
+use eyrie_archive::milvus_bucket::MilvusBucket;
+use eyrie_archive::milvus_bucket::own_names::REPLACED;
+use eyrie_archive::{Error, Result};
 use eyrie_object_storage::bucket::CopyCheck;
-use eyrie_repository::milvus_bucket::MilvusBucket;
-use eyrie_repository::milvus_bucket::own_names::REPLACED;
-use eyrie_repository::{Error, Result};
 use futures::{StreamExt, TryStreamExt};
 
 /// Copies objects to the folder of this label. An earlier copy stays: a later content is one that the recovery wrote.
@@ -37,7 +37,7 @@ fn folder_of(milvus: &MilvusBucket, label: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use eyrie_milvus::ObjectRoot;
+    use eyrie_milvus_formats::ObjectRoot;
     use eyrie_object_storage::bucket::Bucket;
 
     use super::*;

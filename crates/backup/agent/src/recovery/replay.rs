@@ -6,8 +6,8 @@ use std::io::{BufReader, BufWriter};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use eyrie_archive::Revision;
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_catalog::Revision;
 use eyrie_restore::whole::{PreparedRestore, ReplayKeys};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -1,11 +1,11 @@
 //! Names together all secrets of a configuration that a recovery needs and cannot read.
 
 use async_recursion::async_recursion as boxed;
+use eyrie_archive::archive::secrets::list_secrets;
+use eyrie_archive::config::Config;
+use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_object_storage::bucket::SecretSource;
 use eyrie_object_storage::crypto::Identities;
-use eyrie_repository::archive::secrets::list_secrets;
-use eyrie_repository::config::Config;
-use eyrie_repository::{Error, ErrorKind, Result};
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::Errno;
 

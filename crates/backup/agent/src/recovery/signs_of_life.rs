@@ -4,15 +4,15 @@ use std::io;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_api::client::Address;
-use eyrie_archive::{Catalog, UnixMillis};
+use eyrie_archive::archive::catalog::is_dead;
+use eyrie_archive::config::Config;
+use eyrie_archive::limits::WRITER_QUIET;
+use eyrie_archive::{Archive, Error, Result, When};
+use eyrie_catalog::{Catalog, UnixMillis};
+use eyrie_deployment::recover::SignsOfLife;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_platform::recover::SignsOfLife;
-use eyrie_repository::archive::catalog::is_dead;
-use eyrie_repository::config::Config;
-use eyrie_repository::limits::WRITER_QUIET;
-use eyrie_repository::{Archive, Error, Result, When};
 use eyrie_restore::whole::{MetadataTarget, ObjectMode, OldQueueUse, QueueTarget, Request};
 use eyrie_text::{advice, command, command_name};
 use futures::future::join_all;
@@ -90,7 +90,7 @@ pub async fn check_store_is_reached_or_lost(
     };
 
     let signs = SignsOfLife { listener, follower: find_follower(config, &state, reporter).await?, data_dir: None };
-    let warn_or_refuse = |checked: eyrie_platform::Result<()>, is_harmless: bool| match checked {
+    let warn_or_refuse = |checked: eyrie_deployment::Result<()>, is_harmless: bool| match checked {
         Err(doubt) if is_harmless => {
             reporter.warn(doubt.cause());
             Ok(())

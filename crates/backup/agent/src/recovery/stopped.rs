@@ -1,8 +1,8 @@
 //! Proves that the parts which a recovery has stopped are those that the agent's configuration leads to.
 
-use eyrie_platform::recover::Part;
-use eyrie_repository::Result;
-use eyrie_repository::config::Config;
+use eyrie_archive::Result;
+use eyrie_archive::config::Config;
+use eyrie_deployment::recover::Part;
 use eyrie_restore::live::{ApiState, RunningMilvus};
 use tokio::time::timeout;
 

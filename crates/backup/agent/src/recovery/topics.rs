@@ -3,15 +3,15 @@
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::record::RowMark;
-use eyrie_archive::{Catalog, Timeline, TimelineId};
-use eyrie_message_queue::{Channel, Message, Queue, QueueConfig};
-use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::wal::{Body, LogMessage};
+use eyrie_archive::archive::rows::millis_of;
+use eyrie_archive::limits::ROWS_BATCH_LEN;
+use eyrie_archive::{Error, Result};
+use eyrie_catalog::record::RowMark;
+use eyrie_catalog::{Catalog, Timeline, TimelineId};
+use eyrie_milvus_formats::ids::HybridTs;
+use eyrie_milvus_formats::wal::{Body, LogMessage};
+use eyrie_milvus_queues::{Channel, Message, Queue, QueueConfig};
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::archive::rows::millis_of;
-use eyrie_repository::limits::ROWS_BATCH_LEN;
-use eyrie_repository::{Error, Result};
 use eyrie_text::plural;
 
 use crate::limits::{RECOVERY_CALL_LIMIT, RECOVERY_POLL};

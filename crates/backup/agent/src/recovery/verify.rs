@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{Revision, TimelineId, UnixMillis};
+use eyrie_archive::config::{Config, MilvusSection};
 use eyrie_capture::flush::FlushClient;
-use eyrie_milvus::Description;
-use eyrie_milvus::catalog::CollectionState;
-use eyrie_milvus::logical::CollectionName;
-use eyrie_milvus::row_bounds::{Counting, GivenRows};
-use eyrie_milvus::wal::Replayed;
-use eyrie_milvus_backup::Milvus;
-use eyrie_milvus_backup::client::search::{self, Searched};
+use eyrie_catalog::{Revision, TimelineId, UnixMillis};
+use eyrie_milvus_formats::Description;
+use eyrie_milvus_formats::catalog::CollectionState;
+use eyrie_milvus_formats::logical::CollectionName;
+use eyrie_milvus_formats::row_bounds::{Counting, GivenRows};
+use eyrie_milvus_formats::wal::Replayed;
+use eyrie_milvus_logical::Milvus;
+use eyrie_milvus_logical::client::search::{self, Searched};
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::config::{Config, MilvusSection};
 use eyrie_restore::whole::{Digest, ReplayedCollection, RestorePlan};
 use eyrie_text::command_name;
 use futures::StreamExt;
@@ -27,7 +27,7 @@ use crate::assessment::describe;
 use crate::drill::{check_answers, count_given_rows};
 use crate::error::AgentError;
 use crate::limits::{RECOVERY_CALL_LIMIT, RECOVERY_CHECKS_AT_ONCE, RECOVERY_FLUSH_LIMIT, RECOVERY_POLL};
-use eyrie_archive::assessment::Finding;
+use eyrie_catalog::assessment::Finding;
 
 /// A collection with the rows that it must have.
 #[derive(Debug, Clone)]
@@ -132,7 +132,7 @@ pub(super) async fn check_collections(
     let began = &Cell::new(Instant::now());
     let settings = require_section(config)?.connection().map_err(AgentError::Unreadable)?;
     let connect = async || match search::connect_ready(&settings).await {
-        Err(error) if error.kind == eyrie_milvus_backup::ErrorKind::Denied => Ok(Err(AgentError::Rejected(format!(
+        Err(error) if error.kind == eyrie_milvus_logical::ErrorKind::Denied => Ok(Err(AgentError::Rejected(format!(
             "the rows cannot be checked without valid Milvus credentials ({}). A restored Milvus has the passwords \
              of its point in time. Pass a user of that time to `{init} --milvus-user`, or set `milvus.user` and \
              `milvus.password` in the agent's eyrie.yaml",
@@ -191,7 +191,7 @@ pub(super) async fn compare_store(
     root: &str,
     revision: Revision,
     digest: &str,
-) -> eyrie_repository::Result<()> {
+) -> eyrie_archive::Result<()> {
     let source = connect(config).await?;
     if Digest::read(&source, revision).await?.is_none_or(|served| served.blake3 != digest) {
         return Err(invalid("etcd has the keys of another snapshot"));

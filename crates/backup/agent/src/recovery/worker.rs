@@ -5,14 +5,16 @@ use std::path::Path;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{Revision, TimelineId};
+use eyrie_archive::archive::readers::{RENEW_EVERY, hold_for_recovery, release_for_recovery, renew_for_recovery};
+use eyrie_archive::config::Config;
+use eyrie_archive::findings::Loss;
+use eyrie_archive::{Archive, Error, ErrorKind, Result};
+use eyrie_catalog::{Revision, TimelineId};
+use eyrie_deployment::recover::task::{
+    Failure, Member, Order, StoreFormat, StoredPointChoice, Task, Verified, Written,
+};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_platform::recover::task::{Failure, Member, Order, StoreFormat, StoredPointChoice, Task, Verified, Written};
-use eyrie_repository::archive::readers::{RENEW_EVERY, hold_for_recovery, release_for_recovery, renew_for_recovery};
-use eyrie_repository::config::Config;
-use eyrie_repository::findings::Loss;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
 use eyrie_restore::whole::{ClusterTarget, Shard, probe_bucket};
 use eyrie_text::{plural, printable};
 use serde_json::{Value, json};
@@ -28,9 +30,9 @@ use super::stopped::prove_stopped;
 use super::topics::{Topics, find_archived_end};
 use super::verify::{Expected, archive_rows, await_backup, await_store, check_collections, compare_store};
 use crate::error::AgentError;
-use eyrie_milvus::ids::CollectionId;
-use eyrie_milvus::row_bounds::Counting;
-use eyrie_milvus_backup::client::search::Searched;
+use eyrie_milvus_formats::ids::CollectionId;
+use eyrie_milvus_formats::row_bounds::Counting;
+use eyrie_milvus_logical::client::search::Searched;
 use eyrie_restore::whole::RestorePlan;
 
 /// What all tasks need.

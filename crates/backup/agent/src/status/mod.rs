@@ -9,12 +9,12 @@ mod tests;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use eyrie_archive::record::Drilled;
-use eyrie_archive::{Completeness, Protection, Revision, Seq};
+use eyrie_archive::config::{AgentSection, Config};
+use eyrie_archive::progress::{Count, Event};
+use eyrie_archive::without_milvus::WithoutMilvus;
 use eyrie_basics::UnixMillis;
-use eyrie_repository::config::{AgentSection, Config};
-use eyrie_repository::progress::{Count, Event};
-use eyrie_repository::without_milvus::WithoutMilvus;
+use eyrie_catalog::record::Drilled;
+use eyrie_catalog::{Completeness, Protection, Revision, Seq};
 use serde::Serialize;
 
 use self::observed::Observed;

@@ -2,9 +2,9 @@
 
 use std::sync::{MutexGuard, PoisonError};
 
-use eyrie_archive::assessment::{DamagedFiles, Finding};
-use eyrie_archive::{Seq, UnixMillis};
 use eyrie_capture::maintenance::verify::Report;
+use eyrie_catalog::assessment::{DamagedFiles, Finding};
+use eyrie_catalog::{Seq, UnixMillis};
 
 use super::{LastDrill, Status, drill_result};
 use crate::alarms::{ArchiveSummary, Facts, Health, JobFacts, Phase, ReplicaFacts};

@@ -1,14 +1,14 @@
 //! Archives of several days, for tests of retention and replicas.
 
-use eyrie_archive::names::{self, Encoding};
-use eyrie_archive::record::{ObjectsMirrored, Plain, Stored};
-use eyrie_archive::{
+use eyrie_archive::Archive;
+use eyrie_archive::progress::Reporter;
+use eyrie_capture::maintenance::verify::{CheckDepth, Report, verify};
+use eyrie_catalog::names::{self, Encoding};
+use eyrie_catalog::record::{ObjectsMirrored, Plain, Stored};
+use eyrie_catalog::{
     Catalog, Completeness, Line, Period, Policy, RecordBody, ReferencedRange, Revision, Sha256, SourcePath, TimelineId,
 };
-use eyrie_capture::maintenance::verify::{CheckDepth, Report, verify};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_repository::Archive;
-use eyrie_repository::progress::Reporter;
 use eyrie_unguarded::Unguarded;
 use eyrie_unguarded::archive::index::store_sorted;
 use eyrie_unguarded::archive::pack::PackWriter;

@@ -9,19 +9,19 @@ use std::time::Duration;
 
 use eyrie_api::pb::kv_client::KvClient;
 use eyrie_api::pb::{CompactionRequest, DeleteRangeRequest, PutRequest};
-use eyrie_archive::{Catalog, PointInTime, RestoreRequest, Scope};
+use eyrie_archive::config::{Config, SourceSection, TailSection};
+use eyrie_archive::milvus_bucket::MilvusBucket;
+use eyrie_archive::progress::Reporter;
+use eyrie_archive::source::Source;
+use eyrie_archive::{Archive, ErrorKind, Result};
 use eyrie_capture::snapshot::BackupJob;
 use eyrie_capture::tail::commands::{self, TailHandle};
 use eyrie_capture::tail::run::{RunSummary, Until};
+use eyrie_catalog::{Catalog, PointInTime, RestoreRequest, Scope};
 use eyrie_disk::snapshot::SnapshotFile;
-use eyrie_milvus::ObjectRoot;
+use eyrie_milvus_formats::ObjectRoot;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::crypto::{Identities, Recipients};
-use eyrie_repository::config::{Config, SourceSection, TailSection};
-use eyrie_repository::milvus_bucket::MilvusBucket;
-use eyrie_repository::progress::Reporter;
-use eyrie_repository::source::Source;
-use eyrie_repository::{Archive, ErrorKind, Result};
 use eyrie_restore::whole::{ObjectMode, Request};
 use eyrie_test_support::ports;
 use eyrie_unguarded::Unguarded;
@@ -271,7 +271,7 @@ pub(crate) fn start_tail(backup: BackupJob) -> (TailHandle, impl Future<Output =
 }
 
 /// The keys that a request gives, from an archive that is not encrypted.
-pub(crate) async fn read_keys(bucket: &Bucket, catalog: &Catalog, request: eyrie_archive::RestoreRequest) -> KeySpace {
+pub(crate) async fn read_keys(bucket: &Bucket, catalog: &Catalog, request: eyrie_catalog::RestoreRequest) -> KeySpace {
     Archive::of(bucket).choose(catalog, request).await.unwrap().hold().await.keys().await.unwrap()
 }
 
@@ -354,7 +354,7 @@ pub(crate) async fn the_first_of_two_writers_stops(archive: &Bucket) {
 /// Checks that every file of the archive matches its record; returns the catalog.
 pub(crate) async fn must_be_whole(archive: &Bucket) -> Catalog {
     let catalog = Archive::of(archive).read_catalog().await.unwrap().whole().unwrap();
-    let mut named: Vec<eyrie_archive::record::Stored> = Vec::new();
+    let mut named: Vec<eyrie_catalog::record::Stored> = Vec::new();
     for line in catalog.timelines() {
         named.extend(line.fulls.values().map(|full| full.taken.stored.clone()));
         let files = line.tail.values().filter(|piece| piece.segment.inline.is_none());
@@ -374,7 +374,7 @@ pub(crate) async fn must_be_whole(archive: &Bucket) -> Catalog {
 /// Checks that the latest revision is recoverable with the expected number of objects.
 pub(crate) async fn must_be_recoverable(archive: &Bucket, revision: i64, objects: usize) {
     let catalog = must_be_whole(archive).await;
-    let at = PointInTime::Revision(eyrie_archive::Revision(revision));
+    let at = PointInTime::Revision(eyrie_catalog::Revision(revision));
     let target = catalog.resolve(RestoreRequest { at, timeline: None, scope: Scope::Everything });
     assert!(
         target.is_ok(),

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use eyrie_archive::index::encode_piece;
-use eyrie_archive::record::{
+use eyrie_catalog::index::encode_piece;
+use eyrie_catalog::record::{
     Depth, Expired, FullTaken, ObjectsMirrored, ObjectsRemoved, Opened, Plain, Segment, Source, Stored, TailCut,
     Verified,
 };
-use eyrie_archive::retention::ObjectPlan;
-use eyrie_archive::{
+use eyrie_catalog::retention::ObjectPlan;
+use eyrie_catalog::{
     ArchiveId, Catalog, Entry, Line, Link, LivedMillis, RecordBody, ReferencedRange, Revision, Seq, SourcePath,
     TimelineId, UnixMillis, WriterId, names,
 };
@@ -143,7 +143,7 @@ impl Sample {
     async fn store(
         &self,
         text: String,
-        name: impl FnOnce(names::Encoding) -> Result<eyrie_archive::StoredPath, eyrie_archive::Error>,
+        name: impl FnOnce(names::Encoding) -> Result<eyrie_catalog::StoredPath, eyrie_catalog::Error>,
     ) -> upload::Packed {
         upload::bytes(&self.bucket, &self.seal_to, name, text.into()).await.unwrap()
     }

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use eyrie_agent::Status;
+use eyrie_archive::config::Config;
 use eyrie_basics::UnixMillis;
-use eyrie_repository::config::Config;
 use serde::Deserialize;
 use yaml_serde::Value;
 
@@ -87,7 +87,7 @@ fn the_configurations_are_read() {
     let section = page.split("```yaml\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
     let whole = format!("source: {{endpoints: [a]}}\narchive: {{url: \"memory:\"}}\n{section}");
     let config = Config::parse(&whole).unwrap();
-    let shown = eyrie_repository::config::AgentSection { notify: config.agent.notify.clone(), ..Default::default() };
+    let shown = eyrie_archive::config::AgentSection { notify: config.agent.notify.clone(), ..Default::default() };
     assert_eq!(config.agent, shown, "the page shows the defaults");
     assert!(!documents("deploy/backup/compose.yaml")[0]["services"]["eyrie-agent"].is_null());
 }

@@ -5,17 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
-use eyrie_archive::record::{HoleFound, Stored};
-use eyrie_archive::retention::{Period, Rule};
-use eyrie_archive::{
-    Catalog, Completeness, PointInTime, Policy, RecordBody, Revision, Seq, Sha256, StoredPath, TimelineId, names,
-};
+use eyrie_archive::progress::Reporter;
+use eyrie_archive::{Archive, ErrorKind};
 use eyrie_capture::maintenance::expire::{self, ExpiryResult, Survey, delete, expire, prepare};
 use eyrie_capture::maintenance::verify::{CheckDepth, verify};
+use eyrie_catalog::record::{HoleFound, Stored};
+use eyrie_catalog::retention::{Period, Rule};
+use eyrie_catalog::{
+    Catalog, Completeness, PointInTime, Policy, RecordBody, Revision, Seq, Sha256, StoredPath, TimelineId, names,
+};
 use eyrie_object_storage::bucket::{Action, Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
-use eyrie_repository::progress::Reporter;
-use eyrie_repository::{Archive, ErrorKind};
 use eyrie_test_support::{assert_says, says};
 use eyrie_unguarded::Unguarded;
 use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
@@ -96,7 +96,7 @@ async fn a_dry_run_lists_exactly_what_is_deleted() {
     let gone = data(&before).difference(&after).count() as u64;
     let items = planned.plan.items.iter().filter(|item| item.decision.goes());
     let files = items
-        .filter(|item| !matches!(item.subject, eyrie_archive::retention::RetainedItem::Records { .. }))
+        .filter(|item| !matches!(item.subject, eyrie_catalog::retention::RetainedItem::Records { .. }))
         .count() as u64;
     assert_eq!(gone, files + planned.objects.count);
     // retained revisions still have their objects
@@ -193,8 +193,8 @@ async fn an_object_that_was_stored_again_survives_the_sweep_that_comes_late() {
 
 /// Records that the object of the first day is mirrored and needed from now on.
 async fn index_line(bucket: &Bucket, catalog: &Catalog) -> RecordBody {
-    use eyrie_archive::record::ObjectsMirrored;
-    use eyrie_archive::{Line, ReferencedRange, SourcePath, index::encode_piece};
+    use eyrie_catalog::record::ObjectsMirrored;
+    use eyrie_catalog::{Line, ReferencedRange, SourcePath, index::encode_piece};
     let source = SourcePath::new("files/day-00").unwrap();
     let text = "the object files/day-00";
     let name = |wrap| names::object(&source.clone(), wrap);

@@ -8,10 +8,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use eyrie_archive::Sha256;
-use eyrie_milvus::proto::{Binlog, FieldBinlog, SegmentInfo, SnapshotInfo};
+use eyrie_archive::change::{Event, RevisionChanges};
+use eyrie_catalog::Sha256;
+use eyrie_milvus_formats::proto::{Binlog, FieldBinlog, SegmentInfo, SnapshotInfo};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_repository::change::{Event, RevisionChanges};
 use prost::Message;
 
 use crate::common::manifest::Manifest;

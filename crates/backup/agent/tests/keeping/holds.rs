@@ -1,8 +1,8 @@
 //! Holds and `forget` in an archive with a change log, and in its replica.
 
-use eyrie_archive::holds::{Held, Released};
-use eyrie_archive::retention::plan_forget;
-use eyrie_archive::{Completeness, RecordBody, Revision, TimelineId};
+use eyrie_catalog::holds::{Held, Released};
+use eyrie_catalog::retention::plan_forget;
+use eyrie_catalog::{Completeness, RecordBody, Revision, TimelineId};
 
 use super::replica::{copier, expire_origin, run};
 use crate::common::days::{assert_intact, days, read, short_policy, state};

@@ -2,20 +2,20 @@
 //! revision needs, in listings or to retention.
 
 use bytes::Bytes;
-use eyrie_archive::record::{ObjectsMirrored, Stored, WriterTookOver};
-use eyrie_archive::retention::{ByUse, Period, Policy, plan, plan_objects};
-use eyrie_archive::{
-    Catalog, Entry, Index, PointInTime, RecordBody, RestoreRequest, Revision, Scope, Sha256, StoredPath, UnixMillis,
-    WriterId, names,
-};
+use eyrie_archive::Archive;
+use eyrie_archive::progress::Reporter;
 use eyrie_capture::maintenance::requests;
 use eyrie_capture::maintenance::verify::{CheckDepth, Report, verify};
 use eyrie_capture::objects::repair;
+use eyrie_catalog::record::{ObjectsMirrored, Stored, WriterTookOver};
+use eyrie_catalog::retention::{ByUse, Period, Policy, plan, plan_objects};
+use eyrie_catalog::{
+    Catalog, Entry, Index, PointInTime, RecordBody, RestoreRequest, Revision, Scope, Sha256, StoredPath, UnixMillis,
+    WriterId, names,
+};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
-use eyrie_repository::Archive;
-use eyrie_repository::progress::Reporter;
 use eyrie_unguarded::Unguarded;
 use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 use eyrie_unguarded::archive::index::{read_index, rebuild};
@@ -39,7 +39,7 @@ async fn look(bucket: &Bucket) -> Report {
     verify(&Archive::of(bucket), CheckDepth::Data, &Reporter::none()).await.unwrap()
 }
 
-async fn mended(bucket: &Bucket, keys: &Identities) -> eyrie_repository::Result<(Catalog, Index)> {
+async fn mended(bucket: &Bucket, keys: &Identities) -> eyrie_archive::Result<(Catalog, Index)> {
     let mut writer = Writer::join(bucket, &OpenOptions::default()).await.unwrap();
     let milvus = crate::common::sample::hasty();
     for name in ["files/a", "files/b.zst", "files/c d%.age", "files/e", "files/f", "files/ü"] {
@@ -144,7 +144,7 @@ async fn an_object_that_is_lost_with_its_piece_is_missed() {
     }
 }
 
-async fn rebuilt_twice(bucket: &Bucket) -> eyrie_archive::Seq {
+async fn rebuilt_twice(bucket: &Bucket) -> eyrie_catalog::Seq {
     mended(bucket, &Identities::default()).await.unwrap().0.head().seq
 }
 

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use eyrie_archive::limits::{INDEX_PART_LINES, INDEX_PIECES_MAX};
-use eyrie_archive::record::{ObjectsMirrored, Progress, Stored};
-use eyrie_archive::{Entry, Index, Line, RecordBody, ReferencedRange, Revision, Sha256, SourcePath, TimelineId, names};
+use eyrie_archive::change::{Event, RevisionChanges};
+use eyrie_archive::progress::Reporter;
 use eyrie_capture::objects::tracker::ObjectTracker;
 use eyrie_capture::objects::{IndexReads, Mirror};
+use eyrie_catalog::limits::{INDEX_PART_LINES, INDEX_PIECES_MAX};
+use eyrie_catalog::record::{ObjectsMirrored, Progress, Stored};
+use eyrie_catalog::{Entry, Index, Line, RecordBody, ReferencedRange, Revision, Sha256, SourcePath, TimelineId, names};
 use eyrie_object_storage::crypto::{Identities, Recipients};
 use eyrie_object_storage::testing::faults::FaultInjector;
-use eyrie_repository::change::{Event, RevisionChanges};
-use eyrie_repository::progress::Reporter;
 use eyrie_test_support::assert_says;
 use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 use eyrie_unguarded::archive::index::{open_lookup, read_index, rebuild, store_sorted};

@@ -3,23 +3,23 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use eyrie_archive::catalog::{FoundSegment, Remains, is_history_file};
-use eyrie_archive::limits::{CHECKPOINT_EVERY, HISTORY_OPEN_MAX, MERGE_SPAN_MS};
-use eyrie_archive::names::{self, Encoding};
-use eyrie_archive::record::{
+use eyrie_archive::Archive;
+use eyrie_archive::progress::Reporter;
+use eyrie_capture::maintenance::verify::{self, CheckDepth};
+use eyrie_catalog::catalog::{FoundSegment, Remains, is_history_file};
+use eyrie_catalog::limits::{CHECKPOINT_EVERY, HISTORY_OPEN_MAX, MERGE_SPAN_MS};
+use eyrie_catalog::names::{self, Encoding};
+use eyrie_catalog::record::{
     DamagedFile, Depth, Expired, FullTaken, Opened, Plain, RowFile, RowLogStart, RowMark, RowRange, RowsCut, Segment,
     Source, Stored, TailCut, TailRange, Verified,
 };
-use eyrie_archive::rows::RowVerdict;
-use eyrie_archive::{
+use eyrie_catalog::rows::RowVerdict;
+use eyrie_catalog::{
     ArchiveId, Catalog, Damage, Link, PointInTime, Reading, RecordBody, Revision, Seq, Sha256, StoredPath, TimelineId,
     UnixMillis, WriterId,
 };
-use eyrie_capture::maintenance::verify::{self, CheckDepth};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::testing::faults::FaultInjector;
-use eyrie_repository::Archive;
-use eyrie_repository::progress::Reporter;
 use eyrie_unguarded::Unguarded;
 use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 
@@ -347,7 +347,7 @@ impl Aging {
 
 /// Appends records without an effect until the writer has written a checkpoint.
 async fn reach_checkpoint(writer: &mut Writer) {
-    let stored = eyrie_archive::record::TailStored { timeline: LINE, segments: Vec::new() };
+    let stored = eyrie_catalog::record::TailStored { timeline: LINE, segments: Vec::new() };
     let before = writer.catalog().checkpoint();
     while writer.catalog().checkpoint() == before {
         writer.append(RecordBody::TailStored(stored.clone())).await.unwrap();

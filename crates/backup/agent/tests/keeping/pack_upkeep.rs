@@ -3,19 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use eyrie_archive::names::{self, Encoding};
-use eyrie_archive::record::{Expired, IndexMerged, Stored};
-use eyrie_archive::retention::{self, plan_repack};
-use eyrie_archive::{Completeness, Period, Policy, RecordBody, Revision, Sha256, TimelineId, UnixMillis, index, packs};
+use eyrie_archive::Archive;
+use eyrie_archive::progress::Reporter;
 use eyrie_capture::maintenance::expire::{self, Deleted, ExpiryResult};
 use eyrie_capture::maintenance::repair_from::{repair_from, repair_pack_contents};
 use eyrie_capture::maintenance::requests;
 use eyrie_capture::maintenance::verify::{CheckDepth, Report, verify};
+use eyrie_catalog::names::{self, Encoding};
+use eyrie_catalog::record::{Expired, IndexMerged, Stored};
+use eyrie_catalog::retention::{self, plan_repack};
+use eyrie_catalog::{Completeness, Period, Policy, RecordBody, Revision, Sha256, TimelineId, UnixMillis, index, packs};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::mirror::mirror;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
-use eyrie_repository::Archive;
-use eyrie_repository::progress::Reporter;
 use eyrie_test_support::{assert_says, phrase};
 use eyrie_unguarded::Unguarded;
 use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
@@ -48,7 +48,7 @@ async fn damage_to_a_pack_is_reported_for_each_object_with_its_revisions() {
     assert!(
         report.is_damaged()
             && report.damaged_objects().is_empty()
-            && report.newest.as_ref().is_some_and(eyrie_archive::Verdict::is_restorable)
+            && report.newest.as_ref().is_some_and(eyrie_catalog::Verdict::is_restorable)
     );
     assert_eq!(repair_pack_contents(&open_without_keys(&sample.bucket), &report).await.unwrap(), 1);
     assert_intact(&sample.bucket).await;
@@ -59,7 +59,7 @@ async fn damage_to_a_pack_is_reported_for_each_object_with_its_revisions() {
         sample.bucket.delete(&pack).await.unwrap();
         let report = check(&sample.bucket, depth).await;
         assert_eq!(report.damaged_objects(), ["a", "b", "c"]);
-        assert!(!report.newest.as_ref().is_some_and(eyrie_archive::Verdict::is_restorable));
+        assert!(!report.newest.as_ref().is_some_and(eyrie_catalog::Verdict::is_restorable));
     }
 }
 
@@ -339,9 +339,9 @@ async fn a_round_reads_only_the_index_files_that_are_new() {
 }
 
 /// Merges the index into a list with one part. Returns the part's name and the record.
-async fn merge_in_parts(sample: &mut Sample) -> (String, eyrie_archive::Seq) {
+async fn merge_in_parts(sample: &mut Sample) -> (String, eyrie_catalog::Seq) {
     let (all, up_to) = (read_index(&sample.bucket, &sample.catalog).await.unwrap(), sample.head().seq);
-    let store = async |path: eyrie_archive::StoredPath, bytes: Vec<u8>| {
+    let store = async |path: eyrie_catalog::StoredPath, bytes: Vec<u8>| {
         let stored = Stored { path, len: bytes.len() as u64, hash: Sha256::of(&bytes).into(), locked_until_ms: None };
         sample.bucket.put(stored.path.as_str(), bytes).await.unwrap();
         stored
@@ -365,7 +365,7 @@ async fn merge_in_parts(sample: &mut Sample) -> (String, eyrie_archive::Seq) {
     (name, sample.write(RecordBody::IndexMerged(merged)).await)
 }
 
-async fn run_expiry(bucket: &Bucket, policy: &Policy) -> eyrie_repository::Result<ExpiryResult> {
+async fn run_expiry(bucket: &Bucket, policy: &Policy) -> eyrie_archive::Result<ExpiryResult> {
     let mut writer = Writer::join(bucket, &OpenOptions::default()).await?;
     expire::expire(&mut writer, policy, &Reporter::none()).await
 }

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use eyrie_archive::record::ObjectsMirrored;
-use eyrie_archive::{Entry, Index, Line, RecordBody, Revision, names};
+use eyrie_archive::progress::Reporter;
 use eyrie_capture::objects::tracker::{History, Known, ObjectTracker};
 use eyrie_capture::objects::{Mirror, repair};
-use eyrie_milvus::proto::{Binlog, FieldBinlog, SegmentInfo};
-use eyrie_milvus::{ObjectRoot, References, Roots};
+use eyrie_catalog::record::ObjectsMirrored;
+use eyrie_catalog::{Entry, Index, Line, RecordBody, Revision, names};
+use eyrie_milvus_formats::proto::{Binlog, FieldBinlog, SegmentInfo};
+use eyrie_milvus_formats::{ObjectRoot, References, Roots};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
-use eyrie_repository::progress::Reporter;
 use eyrie_test_support::says;
 use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 use eyrie_unguarded::archive::download;

@@ -8,22 +8,22 @@
 
 use std::time::Duration;
 
-use eyrie_archive::record::{
-    Depth, GapCause, GapFound, HoleFound, ObjectsRemoved, Opened, Progress, Source, TailCut, TimelineBegan, Verified,
-};
-use eyrie_archive::retention::{ByUse, Period, Policy, Rule, plan, plan_objects};
-use eyrie_archive::{RecordBody, Revision, RevisionRange, SourcePath, UnixMillis, names};
+use eyrie_archive::Archive;
+use eyrie_archive::change::RevisionChanges;
+use eyrie_archive::progress::Reporter;
 use eyrie_capture::maintenance::expire::{Deleted, finish};
 use eyrie_capture::objects::milvus::apply;
 use eyrie_capture::objects::tracker::{History, Known, ObjectTracker, Recheck};
 use eyrie_capture::objects::{IndexReads, Mirror};
-use eyrie_milvus::{ObjectRoot, References, Roots};
+use eyrie_catalog::record::{
+    Depth, GapCause, GapFound, HoleFound, ObjectsRemoved, Opened, Progress, Source, TailCut, TimelineBegan, Verified,
+};
+use eyrie_catalog::retention::{ByUse, Period, Policy, Rule, plan, plan_objects};
+use eyrie_catalog::{RecordBody, Revision, RevisionRange, SourcePath, UnixMillis, names};
+use eyrie_milvus_formats::{ObjectRoot, References, Roots};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::testing::faults::FaultInjector;
-use eyrie_repository::Archive;
-use eyrie_repository::change::RevisionChanges;
-use eyrie_repository::progress::Reporter;
 use eyrie_test_support::says;
 use eyrie_unguarded::Unguarded;
 use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
@@ -385,7 +385,7 @@ impl World {
         let name = |wrap| names::tail(line, first, last, &nonce, wrap);
         let packed = upload::bytes(&self.lying, &Recipients::none(), name, bytes.into()).await.unwrap();
         running.previous = packed.plain.sha256.0;
-        let segment = eyrie_archive::record::Segment {
+        let segment = eyrie_catalog::record::Segment {
             first,
             last,
             first_at_ms: now(),
@@ -448,7 +448,7 @@ impl World {
                     };
                     assert_eq!(
                         entry.hash,
-                        eyrie_archive::FileHash::from(*content),
+                        eyrie_catalog::FileHash::from(*content),
                         "revision {revision} would get {path} of another one: {entry:?}"
                     );
                     let uses = entry.uses.iter().any(|one| one.meets(line, Revision(revision), Revision(revision)));

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use eyrie_archive::record::ObjectsMirrored;
-use eyrie_archive::{Entry, Index, Line, RecordBody, Revision};
 use eyrie_capture::objects::Mirror;
 use eyrie_capture::objects::tracker::{History, Known, ObjectTracker};
+use eyrie_catalog::record::ObjectsMirrored;
+use eyrie_catalog::{Entry, Index, Line, RecordBody, Revision};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::testing::faults::FaultInjector;

@@ -1,16 +1,16 @@
 //! Replicas: valid after every call, independent of the origin's retention and damage, and never falsely complete.
 
-use eyrie_archive::record::{HoleFound, HoleHealed, Progress, Segment, TailMerged};
-use eyrie_archive::retention::{self, ByUse, Rule};
-use eyrie_archive::{
-    Completeness, Period, Policy, RecordBody, Revision, Seq, SourcePath, StoredPath, TimelineId, names,
-};
+use eyrie_archive::{Archive, ErrorKind, Result};
 use eyrie_capture::maintenance::repair_from::repair_from;
 use eyrie_capture::maintenance::replica::{Copier, CopyReport};
 use eyrie_capture::maintenance::requests;
+use eyrie_catalog::record::{HoleFound, HoleHealed, Progress, Segment, TailMerged};
+use eyrie_catalog::retention::{self, ByUse, Rule};
+use eyrie_catalog::{
+    Completeness, Period, Policy, RecordBody, Revision, Seq, SourcePath, StoredPath, TimelineId, names,
+};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
-use eyrie_repository::{Archive, ErrorKind, Result};
 use eyrie_test_support::assert_says;
 use eyrie_unguarded::Unguarded;
 use eyrie_unguarded::archive::catalog::OpenOptions;

@@ -1,9 +1,9 @@
 //! The row log in a replica.
 
-use eyrie_archive::record::{ChannelMark, RowFile, RowLogStart, RowMark, RowsCut, RowsMerged};
-use eyrie_archive::rows::RowGap;
-use eyrie_archive::{Catalog, RecordBody, Revision, Seq, TimelineId, UnixMillis, names};
 use eyrie_capture::maintenance::replica::CopyReport;
+use eyrie_catalog::record::{ChannelMark, RowFile, RowLogStart, RowMark, RowsCut, RowsMerged};
+use eyrie_catalog::rows::RowGap;
+use eyrie_catalog::{Catalog, RecordBody, Revision, Seq, TimelineId, UnixMillis, names};
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_unguarded::archive::upload;
 

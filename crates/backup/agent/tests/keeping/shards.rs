@@ -1,14 +1,14 @@
 //! A verification in shards reads every file once, and records nothing unless all shards belong together.
 
-use eyrie_archive::Shard;
-use eyrie_archive::record::Depth;
-use eyrie_archive::{Revision, names};
+use eyrie_archive::Archive;
+use eyrie_archive::progress::Reporter;
 use eyrie_capture::maintenance::requests;
 use eyrie_capture::maintenance::verify::shards::{finish, verify_shard};
+use eyrie_catalog::Shard;
+use eyrie_catalog::record::Depth;
+use eyrie_catalog::{Revision, names};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::testing::faults::FaultInjector;
-use eyrie_repository::Archive;
-use eyrie_repository::progress::Reporter;
 use eyrie_test_support::assert_says;
 use eyrie_unguarded::Unguarded;
 

@@ -3,15 +3,15 @@
 use std::path::Path;
 use std::time::Duration;
 
-use eyrie_archive::record::Depth;
-use eyrie_archive::{Policy, names};
+use eyrie_archive::Archive;
+use eyrie_archive::progress::Reporter;
 use eyrie_capture::maintenance::expire::{SettledExpiry, expire};
 use eyrie_capture::maintenance::verify::Report;
 use eyrie_capture::maintenance::verify::slices::Pass;
+use eyrie_catalog::record::Depth;
+use eyrie_catalog::{Policy, names};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::testing::faults::FaultInjector;
-use eyrie_repository::Archive;
-use eyrie_repository::progress::Reporter;
 use eyrie_unguarded::Unguarded;
 use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 
@@ -126,7 +126,7 @@ async fn an_object_that_expires_during_a_pass_is_no_damage() {
 #[tokio::test]
 async fn the_index_is_not_read_while_the_same_revisions_are_kept() {
     let bucket = days(0..6).await.bucket;
-    let policy = Policy { keep_last: 6, tail: eyrie_archive::Period::hours(24 * 30), ..short_policy() };
+    let policy = Policy { keep_last: 6, tail: eyrie_catalog::Period::hours(24 * 30), ..short_policy() };
     let settled = run_expiry(&bucket, &policy).await.unwrap();
     let (counted, faults) = FaultInjector::over(&bucket);
     assert!(settled.still_holds(&Archive::of(&counted), &policy).await.unwrap());

@@ -5,15 +5,15 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use eyrie_archive::record::Depth;
-use eyrie_archive::{Catalog, Link, MissingData, Policy, Revision, RevisionRange};
+use eyrie_archive::Archive;
+use eyrie_archive::progress::Reporter;
 use eyrie_capture::maintenance::expire::Survey;
 use eyrie_capture::maintenance::requests;
 use eyrie_capture::maintenance::verify::{CheckDepth, Report, verify};
+use eyrie_catalog::record::Depth;
+use eyrie_catalog::{Catalog, Link, MissingData, Policy, Revision, RevisionRange};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
-use eyrie_repository::Archive;
-use eyrie_repository::progress::Reporter;
 use eyrie_test_support::{assert_says, phrase, says};
 use eyrie_unguarded::Unguarded;
 use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
@@ -173,7 +173,7 @@ async fn an_older_state_of_the_bucket_is_noticed_by_the_pin() {
     let report = verify(&Archive::of(&older).expecting(pin), CheckDepth::Structure, &Reporter::none()).await.unwrap();
     assert_says!(report.catalog[0].what, "catalog_was_set_back");
     let refusal = Survey::read(&Archive::of(&older).expecting(pin), Policy::default()).await.unwrap_err();
-    assert_eq!(refusal.kind, eyrie_repository::ErrorKind::CatalogDamaged);
+    assert_eq!(refusal.kind, eyrie_archive::ErrorKind::CatalogDamaged);
     assert!(
         verify(&Archive::of(&sample.bucket).expecting(pin), CheckDepth::Structure, &Reporter::none())
             .await
@@ -277,7 +277,7 @@ async fn damage_is_reported_and_recorded_whichever_other_request_fails() {
     let mut sample = archive().await;
     sample.bucket.delete("objects/files/c").await.unwrap();
     let before = contents(&sample.bucket).await;
-    let next = eyrie_archive::names::record(sample.verified().await);
+    let next = eyrie_catalog::names::record(sample.verified().await);
     let next = (next.to_string(), sample.bucket.read(next.as_str()).await.unwrap());
 
     let mut reports = 0;

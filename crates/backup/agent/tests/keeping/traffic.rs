@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use eyrie_archive::{Index, Revision};
+use eyrie_archive::Archive;
+use eyrie_archive::config::{Config, When};
+use eyrie_archive::progress::Reporter;
 use eyrie_capture::maintenance::cost::monthly_costs;
 use eyrie_capture::maintenance::traffic::{MeasuredTraffic, TrafficMeter};
 use eyrie_capture::maintenance::verify::{self, CheckDepth};
 use eyrie_capture::objects::Mirror;
 use eyrie_capture::objects::tracker::{History, Known, ObjectTracker};
+use eyrie_catalog::{Index, Revision};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl, RateLimiter, Traffic};
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::testing::faults::FaultInjector;
-use eyrie_repository::Archive;
-use eyrie_repository::config::{Config, When};
-use eyrie_repository::progress::Reporter;
 use eyrie_unguarded::Unguarded;
 use tokio::time::Instant;
 

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eyrie_archive::{PointInTime, RestoreRequest, Scope};
+use eyrie_catalog::{PointInTime, RestoreRequest, Scope};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use eyrie_test_support::says;
@@ -52,7 +52,7 @@ async fn passing_faults_change_nothing() {
         faults.clear();
         let catalog = common::must_be_whole(&archive).await;
         // compare with what was written, not with the archive's own digest
-        let at = PointInTime::Revision(eyrie_archive::Revision(revision));
+        let at = PointInTime::Revision(eyrie_catalog::Revision(revision));
         let request = RestoreRequest { at, timeline: None, scope: Scope::Everything };
         let space = crate::common::read_keys(&archive, &catalog, request).await;
         let mut keys: BTreeMap<Vec<u8>, Vec<u8>> = segment.keys.iter().cloned().collect();

@@ -7,11 +7,11 @@ mod slow_member;
 
 use std::time::Duration;
 
-use eyrie_archive::record::GapCause;
-use eyrie_archive::{Catalog, PointInTime, RestoreRequest, Scope};
+use eyrie_archive::Archive;
 use eyrie_capture::tail::run::Until;
+use eyrie_catalog::record::GapCause;
+use eyrie_catalog::{Catalog, PointInTime, RestoreRequest, Scope};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_repository::Archive;
 use eyrie_test_support::assert_says;
 use eyrie_unguarded::Unguarded;
 use eyrie_unguarded::archive::catalog::OpenOptions;
@@ -50,7 +50,7 @@ async fn every_revision_is_what_it_was() {
     assert!(done.pieces > 1, "{done:?}");
     let catalog = must_be_whole(&archive).await;
     for (revision, key, value) in expected.iter().step_by(17).chain(expected.last()) {
-        let at = PointInTime::Revision(eyrie_archive::Revision(*revision));
+        let at = PointInTime::Revision(eyrie_catalog::Revision(*revision));
         let request = RestoreRequest { at, timeline: None, scope: Scope::MetadataOnly };
         let space = crate::common::read_keys(&archive, &catalog, request).await;
         let found = space.pairs.get(key.as_bytes()).map(|value| String::from_utf8_lossy(value).into_owned());
@@ -95,7 +95,7 @@ async fn short_pieces_become_one_and_the_chain_continues() {
     assert!(merged >= 1, "nothing was merged: {:#?}", line.tail.keys());
     assert!(count_superseded(&catalog) >= 5);
     for (revision, key, n) in expected {
-        let at = PointInTime::Revision(eyrie_archive::Revision(revision));
+        let at = PointInTime::Revision(eyrie_catalog::Revision(revision));
         let request = RestoreRequest { at, timeline: None, scope: Scope::MetadataOnly };
         let space = crate::common::read_keys(&archive, &catalog, request).await;
         assert_eq!(space.pairs[key.as_bytes()][0], n, "{key} at revision {revision}");
@@ -134,7 +134,7 @@ async fn history_that_is_compacted_is_a_named_gap_and_a_new_full_follows() {
     let gaps: Vec<_> = catalog.current().gaps.iter().map(|gap| (gap.found.from.0, gap.found.cause)).collect();
     assert_eq!(gaps, [(first + 1, GapCause::Compacted)]);
     let ask = |revision| {
-        let at = PointInTime::Revision(eyrie_archive::Revision(revision));
+        let at = PointInTime::Revision(eyrie_catalog::Revision(revision));
         catalog.resolve(RestoreRequest { at, timeline: None, scope: Scope::MetadataOnly })
     };
     assert!(ask(first).is_ok() && ask(last).is_ok());
@@ -216,7 +216,7 @@ async fn an_object_that_vanished_is_a_hole_until_nothing_needs_it() {
     }
     take(&backup).await.unwrap();
     must_be_recoverable(&archive, dropped, kept.len() - 1).await;
-    let at = PointInTime::Revision(eyrie_archive::Revision(revision));
+    let at = PointInTime::Revision(eyrie_catalog::Revision(revision));
     let catalog = must_be_whole(&archive).await;
     let why = catalog.resolve(RestoreRequest { at, timeline: None, scope: Scope::Everything }).unwrap_err().to_string();
     assert_says!(why, "object_is_missing");

@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use bytes::Bytes;
-use eyrie_archive::limits::INDEX_PIECES_MAX;
-use eyrie_archive::{PointInTime, Revision, TimelineId};
+use eyrie_archive::RequestedPoint;
+use eyrie_archive::milvus_bucket::MilvusBucket;
 use eyrie_capture::snapshot::BackupJob;
-use eyrie_milvus::proto::{SegmentInfo, SnapshotInfo};
+use eyrie_catalog::limits::INDEX_PIECES_MAX;
+use eyrie_catalog::{PointInTime, Revision, TimelineId};
+use eyrie_milvus_formats::proto::{SegmentInfo, SnapshotInfo};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_object_storage::testing::faults::FaultInjector;
-use eyrie_repository::RequestedPoint;
-use eyrie_repository::milvus_bucket::MilvusBucket;
 use eyrie_restore::whole::{
     Changes, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, OldQueueUse, Request, RestoreReport, prepare,
 };

@@ -2,17 +2,17 @@
 
 use std::path::{Path, PathBuf};
 
+use eyrie_archive::config::{Config, MilvusSection};
+use eyrie_archive::milvus_bucket::MilvusBucket;
 use eyrie_capture::snapshot::BackupJob;
-use eyrie_milvus::local_storage::{DEFAULT_SUBFOLDER, MIGRATION_LOCK};
-use eyrie_milvus::proto::{
+use eyrie_milvus_formats::local_storage::{DEFAULT_SUBFOLDER, MIGRATION_LOCK};
+use eyrie_milvus_formats::proto::{
     Binlog, CollectionInfo, CollectionSchema, FieldBinlog, JsonKeyStats, SegmentInfo, SnapshotInfo,
 };
-use eyrie_milvus::transform::ChangeReason;
+use eyrie_milvus_formats::transform::ChangeReason;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::config::{Config, MilvusSection};
-use eyrie_repository::milvus_bucket::MilvusBucket;
 use eyrie_restore::heal::{self, HealReport, HealRequest};
 use eyrie_restore::live::{self, BucketVerdict};
 use eyrie_restore::whole::{Changes, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, prepare};

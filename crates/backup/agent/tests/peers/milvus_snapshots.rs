@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_milvus::proto::{Binlog, CollectionInfo, CollectionSchema, FieldBinlog, SegmentInfo, SnapshotInfo};
-use eyrie_milvus::{LossImpact, ObjectName, References, Roots};
+use eyrie_milvus_formats::proto::{Binlog, CollectionInfo, CollectionSchema, FieldBinlog, SegmentInfo, SnapshotInfo};
+use eyrie_milvus_formats::{LossImpact, ObjectName, References, Roots};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_restore::whole::{Changes, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, prepare};

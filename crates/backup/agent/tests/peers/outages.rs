@@ -8,16 +8,16 @@ use std::time::Duration;
 use eyrie_api::client::{Address, Client, Config as ClientConfig, Repeat, Tls, TlsFiles, User};
 use eyrie_api::pb::auth_client::AuthClient;
 use eyrie_api::pb::{AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, PutRequest};
-use eyrie_archive::record::GapCause;
-use eyrie_archive::{Catalog, PointInTime, RestoreRequest, Revision, Scope};
+use eyrie_archive::Archive;
+use eyrie_archive::config::{Config, SourceSection, TailSection};
+use eyrie_archive::progress::{Event, Reporter};
 use eyrie_capture::snapshot::BackupJob;
 use eyrie_capture::tail::resume;
 use eyrie_capture::tail::run::RunSummary;
+use eyrie_catalog::record::GapCause;
+use eyrie_catalog::{Catalog, PointInTime, RestoreRequest, Revision, Scope};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl, SecretSource};
 use eyrie_object_storage::progress;
-use eyrie_repository::Archive;
-use eyrie_repository::config::{Config, SourceSection, TailSection};
-use eyrie_repository::progress::{Event, Reporter};
 use eyrie_test_support::phrase;
 use eyrie_unguarded::Unguarded;
 use eyrie_unguarded::archive::catalog::OpenOptions;
@@ -68,7 +68,7 @@ impl Line {
 /// A running tail with an archive in a directory.
 struct Tail {
     stop: oneshot::Sender<()>,
-    ended: JoinHandle<eyrie_repository::Result<RunSummary>>,
+    ended: JoinHandle<eyrie_archive::Result<RunSummary>>,
     heard: Arc<Mutex<Vec<String>>>,
     folder: PathBuf,
     archive: Bucket,

@@ -1,13 +1,13 @@
 //! For whom files are encrypted. Only a backup's configuration changes the recipients of an archive; a change of the
 //! writer does not.
 
-use eyrie_archive::record::{Opened, Source, WriterTookOver};
-use eyrie_archive::{RecordBody, WriterId};
+use eyrie_archive::Archive;
+use eyrie_archive::limits::STILL_HERE_EVERY;
 use eyrie_capture::maintenance::keys::{self, KeyChange};
+use eyrie_catalog::record::{Opened, Source, WriterTookOver};
+use eyrie_catalog::{RecordBody, WriterId};
 use eyrie_object_storage::bucket::{Bucket, SecretSource};
 use eyrie_object_storage::crypto::{Identities, keygen, ring_file};
-use eyrie_repository::Archive;
-use eyrie_repository::limits::STILL_HERE_EVERY;
 use eyrie_unguarded::Unguarded;
 use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 

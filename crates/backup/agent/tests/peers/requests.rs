@@ -2,19 +2,19 @@
 
 use std::time::{Duration, Instant};
 
-use eyrie_archive::{Catalog, PointInTime, RestoreRequest, Scope};
+use eyrie_archive::Archive;
+use eyrie_archive::change::{Event, RevisionChanges};
+use eyrie_archive::config::TailSection;
+use eyrie_archive::limits::IDLE_AGE_MS;
 use eyrie_basics::UnixMillis;
 use eyrie_capture::limits::FILES_AFTER_PAUSE;
 use eyrie_capture::maintenance::replica::Copier;
 use eyrie_capture::tail::batcher::SegmentBatcher;
 use eyrie_capture::tail::run::{RunSummary, Until};
+use eyrie_catalog::{Catalog, PointInTime, RestoreRequest, Scope};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_object_storage::testing::faults::FaultInjector;
-use eyrie_repository::Archive;
-use eyrie_repository::change::{Event, RevisionChanges};
-use eyrie_repository::config::TailSection;
-use eyrie_repository::limits::IDLE_AGE_MS;
 use eyrie_state::{LeaseId, Revision};
 use eyrie_unguarded::Unguarded;
 use eyrie_unguarded::archive::catalog::OpenOptions;
@@ -136,7 +136,7 @@ fn change(key: &'static str, secs: u64) -> RevisionChanges {
     }
 }
 
-type Tail = JoinHandle<eyrie_repository::Result<RunSummary>>;
+type Tail = JoinHandle<eyrie_archive::Result<RunSummary>>;
 
 async fn start_tail(etcd: &Etcd, archive: &Bucket, format: Option<u32>) -> (Tail, FaultInjector) {
     let (counted, calls) = FaultInjector::over(archive);

@@ -8,15 +8,15 @@ mod several;
 
 use std::path::Path;
 
-use eyrie_archive::{PointInTime, Revision, UnixMillis};
+use eyrie_archive::progress::Event;
+use eyrie_archive::{Error, ErrorKind, RequestedPoint};
 use eyrie_capture::tail::run::Until;
+use eyrie_catalog::{PointInTime, Revision, UnixMillis};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
-use eyrie_repository::progress::Event;
-use eyrie_repository::{Error, ErrorKind, RequestedPoint};
 use eyrie_restore::whole::{Changes, Digester, MetadataTarget, ObjectMode, ObjectsTarget, Request, prepare};
 use eyrie_test_support::{assert_says, says};
 

@@ -1,7 +1,7 @@
 //! Retention that a running backup executes.
 
-use eyrie_archive::{Completeness, Period, Policy, Revision, TimelineId};
 use eyrie_capture::maintenance::expire::Survey;
+use eyrie_catalog::{Completeness, Period, Policy, Revision, TimelineId};
 
 use crate::common::days::{aged, assert_intact, read, short_policy, state};
 use crate::common::sample::contents;

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use eyrie_archive::PointInTime;
+use eyrie_archive::Result;
+use eyrie_archive::config::Config;
+use eyrie_archive::milvus_bucket::MilvusBucket;
 use eyrie_capture::snapshot::BackupJob;
-use eyrie_milvus::ObjectRoot;
-use eyrie_milvus::logical::{Grouping, layout, read_full};
-use eyrie_milvus::proto::{CollectionInfo, CollectionSchema, FieldSchema, KeyValuePair};
+use eyrie_catalog::PointInTime;
+use eyrie_milvus_formats::ObjectRoot;
+use eyrie_milvus_formats::logical::{Grouping, layout, read_full};
+use eyrie_milvus_formats::proto::{CollectionInfo, CollectionSchema, FieldSchema, KeyValuePair};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::Result;
-use eyrie_repository::config::Config;
-use eyrie_repository::milvus_bucket::MilvusBucket;
 use eyrie_restore::collection::{ExportRequest, PreparedExport, RestorePoint, prepare_export};
 use eyrie_restore::heal::{self, HealRequest};
 use eyrie_restore::render::Renderer;

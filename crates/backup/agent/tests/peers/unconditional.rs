@@ -1,11 +1,11 @@
 //! Archives in a store without conditional writes, such as the MinIO release in Milvus's own compose files: claims
 //! guarantee a single writer.
 
-use eyrie_archive::Policy;
+use eyrie_archive::{Archive, ErrorKind};
 use eyrie_capture::maintenance::expire::Survey;
+use eyrie_catalog::Policy;
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
-use eyrie_repository::{Archive, ErrorKind};
 use eyrie_unguarded::Unguarded;
 use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 

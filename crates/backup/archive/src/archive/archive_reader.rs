@@ -11,13 +11,13 @@ use std::path::{Path, PathBuf};
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
-use eyrie_archive::names::Encoding;
-use eyrie_archive::record;
-use eyrie_archive::resolve::EndBound;
-use eyrie_archive::{Catalog, PointInTime, RestoreRequest, Revision, Scope, StoredPath, UnixMillis};
+use eyrie_catalog::names::Encoding;
+use eyrie_catalog::record;
+use eyrie_catalog::resolve::EndBound;
+use eyrie_catalog::{Catalog, PointInTime, RestoreRequest, Revision, Scope, StoredPath, UnixMillis};
 use eyrie_disk::atomic;
 use eyrie_disk::snapshot::SnapshotFile;
-use eyrie_milvus::{Catalog as MilvusCatalog, Description, Layout, UnsupportedLayout};
+use eyrie_milvus_formats::{Catalog as MilvusCatalog, Description, Layout, UnsupportedLayout};
 use eyrie_object_storage::bucket::{Bucket, ByteRange};
 use eyrie_object_storage::crypto::{Identities, open};
 use eyrie_object_storage::ids;

@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use eyrie_archive::index::Blocks;
-use eyrie_archive::{Entry, HashKind};
+use eyrie_catalog::index::Blocks;
+use eyrie_catalog::{Entry, HashKind};
 use eyrie_object_storage::bucket::{BlockHasher, Hash, TreeHasher};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};

@@ -15,8 +15,8 @@ mod reading;
 use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::record::{Opened, WriterTookOver};
-use eyrie_archive::{ArchiveId, Catalog, Damage, Link, Policy, Reading, RecordBody, StoredPath, UnixMillis, WriterId};
+use eyrie_catalog::record::{Opened, WriterTookOver};
+use eyrie_catalog::{ArchiveId, Catalog, Damage, Link, Policy, Reading, RecordBody, StoredPath, UnixMillis, WriterId};
 use eyrie_object_storage::bucket::{Bucket, Created};
 use eyrie_object_storage::ids;
 
@@ -121,7 +121,7 @@ impl Writer {
     ) -> Result<Self> {
         let damaged = !reading.damage.is_empty();
         let accepted =
-            reading.damage.iter().filter_map(Damage::lost_range).take(eyrie_archive::limits::NAMED_MAX).collect();
+            reading.damage.iter().filter_map(Damage::lost_range).take(eyrie_catalog::limits::NAMED_MAX).collect();
         // the records before an unusable checkpoint have the same state
         let is_harmless = reading.damage.iter().all(Damage::is_of_checkpoint);
         let catalog = if options.accept_damage && !is_harmless && !is_guest(&me) {
@@ -203,7 +203,7 @@ impl Writer {
 
     async fn create(bucket: &Bucket, opened: &Opened, me: WriterId, options: &OpenOptions) -> Result<Self> {
         let archive = ArchiveId::new(ids::random_hex(16)).expect("hex digits are a valid archive id");
-        let format = options.format.unwrap_or(eyrie_archive::limits::FORMAT);
+        let format = options.format.unwrap_or(eyrie_catalog::limits::FORMAT);
         let draft = Catalog::open_in_format(format, archive, me.clone(), UnixMillis::now(), opened.clone())?;
         match bucket.create(draft.name().as_str(), draft.bytes().to_vec()).await? {
             Created::New | Created::Same => {
@@ -297,7 +297,7 @@ impl Writer {
     /// A checkpoint would give an emptied archive a catalog again, which names files that are gone.
     async fn check_not_emptied(&mut self) -> Result<()> {
         let Some((_, full)) = self.catalog.fulls().pop() else { return Ok(()) };
-        for name in [eyrie_archive::names::record(eyrie_archive::Seq::FIRST), full.taken.stored.path.clone()] {
+        for name in [eyrie_catalog::names::record(eyrie_catalog::Seq::FIRST), full.taken.stored.path.clone()] {
             if self.bucket.stat(name.as_str()).await?.is_some() {
                 return Ok(());
             }
@@ -356,7 +356,7 @@ impl Writer {
 
     /// Returns `false` if another writer has used the record's number.
     async fn try_write(&mut self, what: RecordBody) -> Result<bool> {
-        let head = eyrie_archive::names::record(self.catalog.head().seq);
+        let head = eyrie_catalog::names::record(self.catalog.head().seq);
         self.bucket.must_still_have(head.as_str()).await?;
         // after a long pause, the next number may be free because a successor's retention has deleted its record
         if self.wrote_at.elapsed() >= WRITER_QUIET && self.bucket.stat(head.as_str()).await?.is_none() {
@@ -390,12 +390,12 @@ impl Writer {
         let has_begun = self.pinned_at.is_some();
         let is_displacing = self.displaces && !has_begun;
         loop {
-            let name = eyrie_archive::names::record(self.catalog.head().seq.next());
+            let name = eyrie_catalog::names::record(self.catalog.head().seq.next());
             let bytes = match self.bucket.read(name.as_str()).await {
                 Err(error) if error.is_not_found() => return Ok(()),
                 read => read?,
             };
-            let record = eyrie_archive::codec::decode_record(&bytes).ok();
+            let record = eyrie_catalog::codec::decode_record(&bytes).ok();
             let record = record.filter(|record| is_displacing || is_guest(&record.writer) && !is_guest(&self.me));
             if record.as_ref().is_some_and(|record| self.catalog.needs_history_for(&record.what)) {
                 self.load_history().await?;
@@ -446,9 +446,9 @@ impl Writer {
 
 /// The error that names the writer of a conflicting record.
 async fn taken_over(bucket: &Bucket, me: &WriterId, name: &StoredPath) -> Error {
-    let seq = eyrie_archive::names::record_seq(name.as_str()).map_or(0, |seq| seq.0);
+    let seq = eyrie_catalog::names::record_seq(name.as_str()).map_or(0, |seq| seq.0);
     let by = match bucket.read(name.as_str()).await {
-        Ok(bytes) => match eyrie_archive::codec::decode_record(&bytes) {
+        Ok(bytes) => match eyrie_catalog::codec::decode_record(&bytes) {
             Ok(record) => record.writer.to_string(),
             Err(error) => format!("an unknown writer ({error})"),
         },

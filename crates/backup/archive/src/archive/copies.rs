@@ -1,7 +1,7 @@
 //! The other copies of an archive: its replicas, or its origin. A file is found there by its hash.
 
-use eyrie_archive::record::Stored;
-use eyrie_archive::{Entry, Reading, names};
+use eyrie_catalog::record::Stored;
+use eyrie_catalog::{Entry, Reading, names};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig};
 use tokio::sync::OnceCell;
 

@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use eyrie_archive::record::{HoleCause, HoleFound};
-use eyrie_archive::{Catalog, Entry};
-use eyrie_milvus::file_ends::{END_LEN, FileEnd, head_len};
-use eyrie_milvus::object::is_written_again;
+use eyrie_catalog::record::{HoleCause, HoleFound};
+use eyrie_catalog::{Catalog, Entry};
+use eyrie_milvus_formats::file_ends::{END_LEN, FileEnd, head_len};
+use eyrie_milvus_formats::object::is_written_again;
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
 use futures::TryStreamExt;

@@ -8,8 +8,8 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_archive::record::Stored;
-use eyrie_archive::{Catalog, EndBound, Entry, RecoveryPoint, RestoreRequest, Scope, StoredPath, names};
+use eyrie_catalog::record::Stored;
+use eyrie_catalog::{Catalog, EndBound, Entry, RecoveryPoint, RestoreRequest, Scope, StoredPath, names};
 use futures::{StreamExt, TryStreamExt};
 
 use super::index::Lookup;

@@ -5,10 +5,10 @@ use std::task::{Context, Poll};
 
 use async_recursion::async_recursion as boxed;
 use bytes::{Bytes, BytesMut};
-use eyrie_archive::names::{self, Encoding};
-use eyrie_archive::record::Stored;
-use eyrie_archive::{Entry, FileHash, SourcePath, StoredPath};
-use eyrie_milvus::file_ends::{END_LEN, is_zeroed};
+use eyrie_catalog::names::{self, Encoding};
+use eyrie_catalog::record::Stored;
+use eyrie_catalog::{Entry, FileHash, SourcePath, StoredPath};
+use eyrie_milvus_formats::file_ends::{END_LEN, is_zeroed};
 use eyrie_object_storage::bucket::{Bucket, ByteRange, Hash, Hasher, Reading};
 use eyrie_object_storage::crypto::{Identities, open};
 use futures::stream::{BoxStream, poll_fn};

@@ -12,9 +12,9 @@ use std::sync::atomic::AtomicU64;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
-use eyrie_archive::holds::Leased;
-use eyrie_archive::record::{self, RowFile, Stored};
-use eyrie_archive::{
+use eyrie_catalog::holds::Leased;
+use eyrie_catalog::record::{self, RowFile, Stored};
+use eyrie_catalog::{
     Catalog, EndBound, Entry, PointInTime, RecoveryPoint, RestoreRequest, Revision, Scope, TimelineId, UnixMillis,
 };
 use eyrie_object_storage::bucket::{Bucket, CopyCheck, Reading, Stat};

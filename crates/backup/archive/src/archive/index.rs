@@ -6,9 +6,9 @@ mod store;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
-use eyrie_archive::index::{PartList, PieceDecoder};
-use eyrie_archive::record::Stored;
-use eyrie_archive::{Catalog, Index, Line, RecordBody, ReferencedRange, Revision, Seq, TimelineId, names};
+use eyrie_catalog::index::{PartList, PieceDecoder};
+use eyrie_catalog::record::Stored;
+use eyrie_catalog::{Catalog, Index, Line, RecordBody, ReferencedRange, Revision, Seq, TimelineId, names};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
 use futures::stream::BoxStream;

@@ -1,8 +1,8 @@
 //! The folder `keys/`: a second copy of the catalog's key rings and removed keys, for `age` and for a lost catalog.
 
 use bytes::Bytes;
-use eyrie_archive::keys::{KeyRing, KeyState};
-use eyrie_archive::{Catalog, StoredPath};
+use eyrie_catalog::keys::{KeyRing, KeyState};
+use eyrie_catalog::{Catalog, StoredPath};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::{Identities, Recipient, ring_file};

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::holds::Leased;
-use eyrie_archive::{Entry, Revision, StoredPath, TimelineId};
+use eyrie_catalog::holds::Leased;
+use eyrie_catalog::{Entry, Revision, StoredPath, TimelineId};
 use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::Reporter;
 use futures::FutureExt;

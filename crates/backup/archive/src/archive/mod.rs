@@ -37,7 +37,7 @@ pub(crate) mod unguarded;
 pub mod upload;
 pub mod zeroed_logs;
 
-use eyrie_archive::UnixMillis;
+use eyrie_catalog::UnixMillis;
 use eyrie_object_storage::bucket::Stat;
 
 pub use self::opened::differs_from_pin;

@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use eyrie_archive::Entry;
-use eyrie_archive::names::{self, PackId};
+use eyrie_catalog::Entry;
+use eyrie_catalog::names::{self, PackId};
 use eyrie_object_storage::bucket::{Bucket, Reading, Stat};
 use eyrie_paged::{Item, PagedMap};
 use futures::StreamExt;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_archive::{Catalog, PointInTime, Revision, TimelineId};
-use eyrie_milvus::broadcast::{Broadcast, BroadcastKind, split_task_key};
-use eyrie_milvus::rollback::{Pairs, Rollback};
-use eyrie_milvus::{Key, Layout, Roots};
+use eyrie_catalog::{Catalog, PointInTime, Revision, TimelineId};
+use eyrie_milvus_formats::broadcast::{Broadcast, BroadcastKind, split_task_key};
+use eyrie_milvus_formats::rollback::{Pairs, Rollback};
+use eyrie_milvus_formats::{Key, Layout, Roots};
 
 use super::Archive;
 use super::download::is_damage;
@@ -72,7 +72,7 @@ impl OpenTasks {
         }
 
         for Layout { roots, .. } in Layout::detect(pairs.clone()) {
-            let milvus = eyrie_milvus::Catalog::read(&roots, pairs.clone());
+            let milvus = eyrie_milvus_formats::Catalog::read(&roots, pairs.clone());
             for (change, created) in self.list_newest_first(&roots) {
                 let mut warning = ChangeWarning::new(change, &milvus, ChangeOutcome::Unconfirmed);
                 if !is_wanted(&warning) {

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{Damage, Link, PointInTime, Reading, TimelineId};
+use eyrie_catalog::{Damage, Link, PointInTime, Reading, TimelineId};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;

@@ -1,7 +1,7 @@
 //! What an archive tells without a point: which files and objects it has. None of it is data of the source.
 
-use eyrie_archive::keys::KeyState;
-use eyrie_archive::{Catalog, Index, Seq, StoredPath, names};
+use eyrie_catalog::keys::KeyState;
+use eyrie_catalog::{Catalog, Index, Seq, StoredPath, names};
 use eyrie_object_storage::bucket::{Entry, Stat};
 use futures::{Stream, StreamExt, TryStreamExt};
 

@@ -8,10 +8,10 @@
 
 use async_recursion::async_recursion as boxed;
 use bytes::{Bytes, BytesMut};
-use eyrie_archive::index::{decode_piece, encode_piece};
-use eyrie_archive::names::{self, Encoding, PackId, Packed};
-use eyrie_archive::record::Stored;
-use eyrie_archive::{Entry, Line, Sha256};
+use eyrie_catalog::index::{decode_piece, encode_piece};
+use eyrie_catalog::names::{self, Encoding, PackId, Packed};
+use eyrie_catalog::record::Stored;
+use eyrie_catalog::{Entry, Line, Sha256};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::ids;
 

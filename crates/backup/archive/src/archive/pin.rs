@@ -7,7 +7,7 @@
 
 use std::path::{Path, PathBuf};
 
-use eyrie_archive::{ArchiveId, Catalog, Link, Sha256};
+use eyrie_catalog::{ArchiveId, Catalog, Link, Sha256};
 use eyrie_object_storage::bucket::Bucket;
 use serde::{Deserialize, Serialize};
 

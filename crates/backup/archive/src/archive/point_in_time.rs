@@ -1,6 +1,6 @@
 //! Points in time as users write and read them.
 
-use eyrie_archive::{PointInTime, Revision};
+use eyrie_catalog::{PointInTime, Revision};
 
 use super::typed_time::{EXAMPLES, TimeError, TypedTime, parse_end};
 use crate::Result;
@@ -64,7 +64,7 @@ pub fn format_at(at: PointInTime) -> String {
 
 #[cfg(test)]
 mod tests {
-    use eyrie_archive::UnixMillis;
+    use eyrie_catalog::UnixMillis;
 
     use super::*;
 

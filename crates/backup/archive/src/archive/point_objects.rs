@@ -5,7 +5,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{Catalog, Entry, FileHash, Index, PointInTime, Sha256, TimelineId, Verdict};
+use eyrie_catalog::{Catalog, Entry, FileHash, Index, PointInTime, Sha256, TimelineId, Verdict};
 use eyrie_object_storage::bucket::Hash;
 use eyrie_object_storage::ids;
 use eyrie_object_storage::limits::PARALLEL;

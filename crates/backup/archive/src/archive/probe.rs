@@ -7,9 +7,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::assessment::{DamagedFiles, EvidenceDepth};
-use eyrie_archive::record::Stored;
-use eyrie_archive::{Catalog, Entry, PointInTime, RestoreRequest, Scope, Seq, StoredPath, UnixMillis, names};
+use eyrie_catalog::assessment::{DamagedFiles, EvidenceDepth};
+use eyrie_catalog::record::Stored;
+use eyrie_catalog::{Catalog, Entry, PointInTime, RestoreRequest, Scope, Seq, StoredPath, UnixMillis, names};
 use eyrie_object_storage::bucket::Bucket;
 use futures::{StreamExt, TryStreamExt};
 

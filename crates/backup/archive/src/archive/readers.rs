@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
-use eyrie_archive::holds::Leased;
-use eyrie_archive::{Catalog, Revision, Scope, TimelineId, UnixMillis};
+use eyrie_catalog::holds::Leased;
+use eyrie_catalog::{Catalog, Revision, Scope, TimelineId, UnixMillis};
 use eyrie_object_storage::bucket::{Bucket, newest_versions, updated_name};
 use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::Reporter;

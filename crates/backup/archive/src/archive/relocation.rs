@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use eyrie_archive::{Entry, StoredPath, names};
+use eyrie_catalog::{Entry, StoredPath, names};
 
 use tokio::sync::Mutex;
 

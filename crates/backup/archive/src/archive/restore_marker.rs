@@ -3,7 +3,7 @@
 //! Its name has the time at which the backup last saw its source. So the marker ends with the next backup of any store.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::Catalog;
+use eyrie_catalog::Catalog;
 
 use super::Archive;
 use super::readers::{FOLDER, OF_RECOVERY, WAIT_LIMIT};

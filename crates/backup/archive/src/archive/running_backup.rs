@@ -1,6 +1,6 @@
 //! Whether a backup writes the archive now, and how a reader asks it for a new mark of the row log.
 
-use eyrie_archive::{Catalog, UnixMillis};
+use eyrie_catalog::{Catalog, UnixMillis};
 
 use eyrie_object_storage::ids;
 

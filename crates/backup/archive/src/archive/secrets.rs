@@ -3,9 +3,9 @@
 //! Whoever can write to an archive could name any file or variable in it. So values are only taken from fixed variables,
 //! and from the user.
 
-use eyrie_message_queue::QueueConfig;
+use eyrie_deployment::init::config::IDENTITY;
+use eyrie_milvus_queues::QueueConfig;
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl, Secret, SecretSource};
-use eyrie_platform::init::config::IDENTITY;
 
 use crate::config::Config;
 

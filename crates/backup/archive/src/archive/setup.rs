@@ -3,13 +3,13 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use eyrie_archive::names::Encoding;
-use eyrie_archive::record::{Inline, StoredSetup};
-use eyrie_archive::{Catalog, Sha256, TimelineId, UnixMillis};
-use eyrie_message_queue::QueueConfig;
+use eyrie_catalog::names::Encoding;
+use eyrie_catalog::record::{Inline, StoredSetup};
+use eyrie_catalog::{Catalog, Sha256, TimelineId, UnixMillis};
+use eyrie_deployment::settings::{EffectiveSettings, read_settings};
+use eyrie_milvus_queues::QueueConfig;
 use eyrie_object_storage::bucket::{BucketConfig, SecretSource};
 use eyrie_object_storage::crypto::{Compress, Recipients, open, seal};
-use eyrie_platform::settings::{EffectiveSettings, read_settings};
 use serde::{Deserialize, Serialize};
 
 use super::installation::Installation;

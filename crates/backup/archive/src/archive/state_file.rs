@@ -22,7 +22,7 @@ pub struct WriteError {
 
 /// The file for this archive in a folder of the state directory.
 pub fn path(config: &Config, folder: &str, archive: &impl Display) -> PathBuf {
-    let hash = eyrie_archive::Sha256::of(archive.to_string().as_bytes()).to_string();
+    let hash = eyrie_catalog::Sha256::of(archive.to_string().as_bytes()).to_string();
     state_folder(config.state.as_deref()).join(folder).join(format!("{}.json", &hash[..16]))
 }
 

@@ -1,7 +1,7 @@
 //! Finds out whether a backup was ever stored at an address.
 
-use eyrie_archive::{StoredPath, names};
-use eyrie_milvus::ObjectRoot;
+use eyrie_catalog::{StoredPath, names};
+use eyrie_milvus_formats::ObjectRoot;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_text::{advice, command};
 use futures::StreamExt;

@@ -1,7 +1,7 @@
 //! Times as users type them or copy them from logs. Every command parses its times here.
 
 use chrono::{DateTime, Days, FixedOffset, Local, NaiveDate, NaiveDateTime, NaiveTime, TimeZone};
-use eyrie_archive::{Period, UnixMillis};
+use eyrie_catalog::{Period, UnixMillis};
 
 const SECOND_MS: i64 = 1000;
 const MINUTE_MS: i64 = 60 * SECOND_MS;

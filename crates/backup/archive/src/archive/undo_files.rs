@@ -1,7 +1,7 @@
 //! The journals and locks that an undo keeps in the archive. No other file can be reached through them.
 
 use bytes::Bytes;
-use eyrie_milvus_backup::lock::{LockGuard, Unclaimed};
+use eyrie_milvus_logical::lock::{LockGuard, Unclaimed};
 use eyrie_object_storage::bucket::{Bucket, newest_versions};
 use futures::TryStreamExt;
 
@@ -61,7 +61,7 @@ impl UndoFiles<'_> {
     pub async fn lock(
         &self,
         name: &str,
-        taken: impl Fn(&str) -> eyrie_milvus_backup::Error,
+        taken: impl Fn(&str) -> eyrie_milvus_logical::Error,
     ) -> Result<LockGuard, Unclaimed> {
         LockGuard::take(self.0, &key_of(name), taken).await
     }

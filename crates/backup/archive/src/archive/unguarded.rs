@@ -1,6 +1,6 @@
 //! The ways past the pin and the hold, for the crate that writes, repairs and deletes an archive's files.
 
-use eyrie_archive::{Catalog, Link};
+use eyrie_catalog::{Catalog, Link};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 

@@ -9,9 +9,9 @@
 use std::io::Read;
 
 use bytes::Bytes;
-use eyrie_archive::names::Encoding;
-use eyrie_archive::record::{Plain, Stored};
-use eyrie_archive::{FileHash, Sha256, StoredPath};
+use eyrie_catalog::names::Encoding;
+use eyrie_catalog::record::{Plain, Stored};
+use eyrie_catalog::{FileHash, Sha256, StoredPath};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{Bucket, Hash, Written};
 use eyrie_object_storage::crypto::{Compress, Recipients, seal};
@@ -42,7 +42,7 @@ impl Packed {
 pub(crate) async fn stream(
     bucket: &Bucket,
     to: &Recipients,
-    name: impl FnOnce(Encoding) -> Result<StoredPath, eyrie_archive::Error>,
+    name: impl FnOnce(Encoding) -> Result<StoredPath, eyrie_catalog::Error>,
     plain: impl Stream<Item = Result<Bytes>> + Send + 'static,
 ) -> Result<Packed> {
     hashed(bucket, to, name, plain, None, Hash::Sha256).await.map(Packed::of_sha256)
@@ -56,7 +56,7 @@ pub(crate) async fn stream(
 pub async fn hashed(
     bucket: &Bucket,
     to: &Recipients,
-    name: impl FnOnce(Encoding) -> Result<StoredPath, eyrie_archive::Error>,
+    name: impl FnOnce(Encoding) -> Result<StoredPath, eyrie_catalog::Error>,
     plain: impl Stream<Item = Result<Bytes>> + Send + 'static,
     plain_len: Option<u64>,
     hash: Hash,
@@ -80,7 +80,7 @@ pub async fn hashed(
 pub async fn bytes(
     bucket: &Bucket,
     to: &Recipients,
-    name: impl FnOnce(Encoding) -> Result<StoredPath, eyrie_archive::Error>,
+    name: impl FnOnce(Encoding) -> Result<StoredPath, eyrie_catalog::Error>,
     plain: Bytes,
 ) -> Result<Packed> {
     stream(bucket, to, name, split_into_blocks(plain)).await
@@ -99,7 +99,7 @@ pub(super) fn split_into_blocks(plain: Bytes) -> impl Stream<Item = Result<Bytes
 pub async fn file(
     bucket: &Bucket,
     to: &Recipients,
-    name: impl FnOnce(Encoding) -> Result<StoredPath, eyrie_archive::Error>,
+    name: impl FnOnce(Encoding) -> Result<StoredPath, eyrie_catalog::Error>,
     file: std::fs::File,
     sent: impl Fn(u64) + Send + 'static,
 ) -> Result<Packed> {

@@ -4,9 +4,9 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use eyrie_archive::{Entry, FileHash, HashKind};
-use eyrie_milvus::file_ends::is_zeroed;
-use eyrie_milvus::rebuild::is_index_file;
+use eyrie_catalog::{Entry, FileHash, HashKind};
+use eyrie_milvus_formats::file_ends::is_zeroed;
+use eyrie_milvus_formats::rebuild::is_index_file;
 use eyrie_object_storage::bucket::{Hash, Hasher};
 
 /// A process hashes as many zeros as its largest log has. Milvus's logs are far smaller than this.

@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use eyrie_archive::Period;
-pub use eyrie_message_queue::QueueConfig;
-use eyrie_milvus_backup::config::{MilvusSettings, Tls};
+use eyrie_catalog::Period;
+use eyrie_milvus_logical::config::{MilvusSettings, Tls};
+pub use eyrie_milvus_queues::QueueConfig;
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl, SecretSource};
 use reqwest::Url;
 use serde::{Deserialize, Serialize};

@@ -11,8 +11,8 @@ mod verification;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use eyrie_archive::{Catalog, Policy};
-use eyrie_milvus_backup::scheduled::LogicalSection;
+use eyrie_catalog::{Catalog, Policy};
+use eyrie_milvus_logical::scheduled::LogicalSection;
 use eyrie_object_storage::bucket::{BucketConfig, SecretSource};
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -221,7 +221,7 @@ impl Config {
     }
 
     fn check_format(&self) -> Result<()> {
-        if self.archive.format.is_some_and(|format| !(1..=eyrie_archive::limits::FORMAT).contains(&format)) {
+        if self.archive.format.is_some_and(|format| !(1..=eyrie_catalog::limits::FORMAT).contains(&format)) {
             return Err(invalid("`archive.format` must be 1, 2 or 3"));
         }
         let replicas = self.replicas.iter().map(|replica| &replica.archive);
@@ -235,7 +235,7 @@ impl Config {
     /// How long changes of Milvus's clock and checkpoints may wait. It stays well below the limits for the backup's lag.
     pub fn idle_age(&self) -> Duration {
         let unflushed_ms =
-            self.milvus.as_ref().and_then(|milvus| milvus.max_unflushed).map(eyrie_archive::Period::millis);
+            self.milvus.as_ref().and_then(|milvus| milvus.max_unflushed).map(eyrie_catalog::Period::millis);
         let limit_ms = self.agent.healthy_lag_secs.saturating_mul(1000).min(unflushed_ms.unwrap_or(u64::MAX));
         Duration::from_millis(self.tail.idle_age_ms.min(limit_ms / 4))
     }

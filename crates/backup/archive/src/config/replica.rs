@@ -1,6 +1,6 @@
 //! The section `replicas` of `eyrie.yaml`.
 
-use eyrie_archive::{Period, Policy};
+use eyrie_catalog::{Period, Policy};
 use eyrie_object_storage::bucket::BucketConfig;
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,6 @@
 //! Estimates what the agent's verifications read. Pure.
 
-use eyrie_archive::limits::ROWS_SAMPLED;
+use eyrie_catalog::limits::ROWS_SAMPLED;
 
 use super::{AgentSection, When, Zone};
 

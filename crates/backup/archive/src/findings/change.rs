@@ -1,8 +1,8 @@
 //! What a restore does with a change of Milvus that its revision has in part, or not at all.
 
-use eyrie_archive::{Revision, UnixMillis};
-use eyrie_milvus::Catalog;
-use eyrie_milvus::broadcast::{Broadcast, BroadcastKind};
+use eyrie_catalog::{Revision, UnixMillis};
+use eyrie_milvus_formats::Catalog;
+use eyrie_milvus_formats::broadcast::{Broadcast, BroadcastKind};
 
 use super::Warning;
 

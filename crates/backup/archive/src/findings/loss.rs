@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use eyrie_archive::UnixMillis;
-use eyrie_archive::record::QueueWindow;
-use eyrie_milvus::transform::LostWindow;
+use eyrie_catalog::UnixMillis;
+use eyrie_catalog::record::QueueWindow;
+use eyrie_milvus_formats::transform::LostWindow;
 use eyrie_text::printable;
 
 use super::ChangeWarning;

@@ -1,7 +1,7 @@
 //! What the user can do after a refusal or a restore. Most are changes to the request that was made.
 
-use eyrie_archive::{MissingData, Revision, UnixMillis};
-use eyrie_message_queue::QueueConfig;
+use eyrie_catalog::{MissingData, Revision, UnixMillis};
+use eyrie_milvus_queues::QueueConfig;
 use eyrie_text::{Advice, advice, command};
 
 use crate::point::RequestedPoint;

@@ -2,13 +2,13 @@
 
 #![allow(missing_docs, reason = "the variants explain their fields")]
 
-use eyrie_archive::catalog::Outage;
-use eyrie_archive::record::{SegmentFault, WriteCheck};
-use eyrie_archive::rows::RowGap;
-use eyrie_archive::{Revision, SourceLoss, SourcePath, TimelineId, UnixMillis, Verdict};
-use eyrie_message_queue::{Preparation, QueueConfig};
-use eyrie_milvus::logical::CollectionName;
-use eyrie_milvus::snapshot_jobs::UnfinishedRestore;
+use eyrie_catalog::catalog::Outage;
+use eyrie_catalog::record::{SegmentFault, WriteCheck};
+use eyrie_catalog::rows::RowGap;
+use eyrie_catalog::{Revision, SourceLoss, SourcePath, TimelineId, UnixMillis, Verdict};
+use eyrie_milvus_formats::logical::CollectionName;
+use eyrie_milvus_formats::snapshot_jobs::UnfinishedRestore;
+use eyrie_milvus_queues::{Preparation, QueueConfig};
 
 use super::{ChangeWarning, PartialRestore};
 use crate::Error;

@@ -1,6 +1,6 @@
 //! Recognizes a file that has the name of one of Milvus's objects, but lies elsewhere below Milvus's root path.
 
-use eyrie_milvus::{ObjectName, ObjectRoot};
+use eyrie_milvus_formats::{ObjectName, ObjectRoot};
 
 /// The folder of the rows.
 pub const INSERT_LOGS: &str = "insert_log";

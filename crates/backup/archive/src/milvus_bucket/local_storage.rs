@@ -1,13 +1,13 @@
-//! Reads and writes the files that Milvus 3.0 keeps [in a subfolder](eyrie_milvus::local_storage) of its local storage.
+//! Reads and writes the files that Milvus 3.0 keeps [in a subfolder](eyrie_milvus_formats::local_storage) of its local storage.
 
 use std::path::PathBuf;
 
-use eyrie_milvus::local_storage::{
+use eyrie_deployment::settings::{EffectiveSettings, read_settings};
+use eyrie_milvus_formats::local_storage::{
     DEFAULT_SUBFOLDER, MIGRATION_LOCK, NestedFiles, list_subfolders, may_be_nested, subfolder_of,
 };
-use eyrie_milvus::{Catalog, Generation, Layout, ReleaseFault};
+use eyrie_milvus_formats::{Catalog, Generation, Layout, ReleaseFault};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_platform::settings::{EffectiveSettings, read_settings};
 use eyrie_text::printable;
 
 use crate::config::MilvusSection;

@@ -1,7 +1,7 @@
 //! Checks by a sample whether Milvus's objects are at the configured location, and searches for them elsewhere.
 
-use eyrie_milvus::{ObjectName, ObjectRoot, References};
-use eyrie_milvus_backup::object_roots::ObjectRoots;
+use eyrie_milvus_formats::{ObjectName, ObjectRoot, References};
+use eyrie_milvus_logical::object_roots::ObjectRoots;
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
 use futures::{StreamExt, TryStreamExt};

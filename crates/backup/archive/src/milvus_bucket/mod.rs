@@ -6,8 +6,8 @@ pub mod location;
 pub mod own_names;
 pub mod proofs;
 
-use eyrie_archive::record::Source;
-use eyrie_milvus::{ObjectRoot, References, Roots, find_root};
+use eyrie_catalog::record::Source;
+use eyrie_milvus_formats::{ObjectRoot, References, Roots, find_root};
 use eyrie_object_storage::bucket::{Bucket, BucketUrl};
 use eyrie_object_storage::limits::PARALLEL;
 
@@ -29,7 +29,7 @@ pub struct MilvusBucket {
     pub root: Option<String>,
     /// Number of parallel copies.
     pub parallel: usize,
-    /// The [subfolder](eyrie_milvus::local_storage) by Milvus's settings, if they are those of a local storage.
+    /// The [subfolder](eyrie_milvus_formats::local_storage) by Milvus's settings, if they are those of a local storage.
     pub subfolder: Option<String>,
 }
 
@@ -97,7 +97,7 @@ impl MilvusBucket {
     }
 
     fn expected(&self) -> String {
-        self.root.as_deref().map_or_else(|| ROOT_DEFAULT.into(), eyrie_milvus::clean_root)
+        self.root.as_deref().map_or_else(|| ROOT_DEFAULT.into(), eyrie_milvus_formats::clean_root)
     }
 }
 

@@ -5,9 +5,9 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use eyrie_archive::FileHash;
-use eyrie_archive::index::Proof;
-use eyrie_archive::receipts::ListedFile;
+use eyrie_catalog::FileHash;
+use eyrie_catalog::index::Proof;
+use eyrie_catalog::receipts::ListedFile;
 use eyrie_object_storage::bucket::{Bucket, Stat};
 use eyrie_object_storage::ids;
 use eyrie_paged::PagedSet;

@@ -1,7 +1,7 @@
 //! Remembers how far a row log has claimed to be complete, so that it can withdraw what Milvus contradicts. Pure.
 
-use eyrie_archive::record::RowMark;
-use eyrie_archive::{Revision, UnixMillis};
+use eyrie_catalog::record::RowMark;
+use eyrie_catalog::{Revision, UnixMillis};
 
 /// Beyond this number, every second claim of the older half is forgotten.
 const CLAIMS_MAX: usize = 4096;

@@ -4,11 +4,11 @@
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-use eyrie_archive::record::ChannelMark;
-use eyrie_message_queue::{Channel, Message, Queue, QueueReader, Result, compare_ids};
-use eyrie_milvus::QueueKind;
-use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::wal::{Body, LogMessage, LogPositions, PhysicalChannel};
+use eyrie_catalog::record::ChannelMark;
+use eyrie_milvus_formats::QueueKind;
+use eyrie_milvus_formats::ids::HybridTs;
+use eyrie_milvus_formats::wal::{Body, LogMessage, LogPositions, PhysicalChannel};
+use eyrie_milvus_queues::{Channel, Message, Queue, QueueReader, Result, compare_ids};
 
 use crate::limits::{ROWS_BATCH_LEN, ROWS_CHECKPOINT_LEAD_MAX_MS};
 

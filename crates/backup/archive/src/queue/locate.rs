@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-use eyrie_archive::{TimelineId, UnixMillis};
-use eyrie_message_queue::{QueueConfig, kind_of_type};
-use eyrie_milvus::QueueKind;
+use eyrie_catalog::{TimelineId, UnixMillis};
+use eyrie_deployment::init::config::fill_in;
+use eyrie_deployment::settings::{FILES, Layers, Mode, Queue};
+use eyrie_milvus_formats::QueueKind;
+use eyrie_milvus_queues::{QueueConfig, kind_of_type};
 use eyrie_object_storage::bucket::{Secret, SecretSource};
-use eyrie_platform::init::config::fill_in;
-use eyrie_platform::settings::{FILES, Layers, Mode, Queue};
 use yaml_serde::Mapping;
 
 use crate::archive::setup::find_queue_secret;

@@ -7,10 +7,10 @@ mod part;
 mod seen_rows;
 mod state;
 
-use eyrie_archive::UnixMillis;
-use eyrie_archive::record::{ChannelMark, QueueWindow};
-use eyrie_message_queue::{Batch, Channel, QueueReader};
-use eyrie_milvus::census::Census;
+use eyrie_catalog::UnixMillis;
+use eyrie_catalog::record::{ChannelMark, QueueWindow};
+use eyrie_milvus_formats::census::Census;
+use eyrie_milvus_queues::{Batch, Channel, QueueReader};
 
 pub use self::identity::{MessageTime, Probe, has_checkpoints, list_used_channels};
 pub use self::locate::{apply_queue_switch, locate_queue};
@@ -25,7 +25,7 @@ pub async fn read_on(
     reader: &mut dyn QueueReader,
     channel: &Channel,
     mark: &ChannelMark,
-) -> eyrie_message_queue::Result<Option<Batch>> {
+) -> eyrie_milvus_queues::Result<Option<Batch>> {
     let read = reader.read(channel, &mark.id, ROWS_BATCH_LEN).await;
     if read.is_err() && mark.time.is_some() && reader.ends_with(channel, &mark.id) {
         return Ok(None);

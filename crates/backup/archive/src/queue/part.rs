@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_archive::UnixMillis;
-use eyrie_message_queue::Message;
-use eyrie_milvus::ids::{CollectionId, HybridTs};
-use eyrie_milvus::wal::{Body, Request};
+use eyrie_catalog::UnixMillis;
+use eyrie_milvus_formats::ids::{CollectionId, HybridTs};
+use eyrie_milvus_formats::wal::{Body, Request};
+use eyrie_milvus_queues::Message;
 
 use crate::archive::rows::{Part, RowCount, encode_message, millis_of};
 

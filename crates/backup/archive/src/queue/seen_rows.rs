@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_archive::UnixMillis;
-use eyrie_archive::record::{ChannelMark, UnseenRows};
-use eyrie_milvus::ids::SegmentId;
-use eyrie_milvus::wal::{FlushedRows, Rows};
+use eyrie_catalog::UnixMillis;
+use eyrie_catalog::record::{ChannelMark, UnseenRows};
+use eyrie_milvus_formats::ids::SegmentId;
+use eyrie_milvus_formats::wal::{FlushedRows, Rows};
 
 use crate::archive::rows::millis_of;
 

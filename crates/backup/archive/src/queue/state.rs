@@ -8,13 +8,13 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use eyrie_archive::record::{ChannelMark, RowLogStart, RowMark};
-use eyrie_archive::rows::RowLog;
-use eyrie_archive::{Revision, UnixMillis};
-use eyrie_message_queue::{Batch, Message, compare_ids, kind_of_type};
-use eyrie_milvus::QueueKind;
-use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::wal::{Body, LogMessage, NamedQueue, PendingInserts, Transactions, read_split_insert};
+use eyrie_catalog::record::{ChannelMark, RowLogStart, RowMark};
+use eyrie_catalog::rows::RowLog;
+use eyrie_catalog::{Revision, UnixMillis};
+use eyrie_milvus_formats::QueueKind;
+use eyrie_milvus_formats::ids::HybridTs;
+use eyrie_milvus_formats::wal::{Body, LogMessage, NamedQueue, PendingInserts, Transactions, read_split_insert};
+use eyrie_milvus_queues::{Batch, Message, compare_ids, kind_of_type};
 
 use super::claims::Claims;
 use super::identity::MessageTime;

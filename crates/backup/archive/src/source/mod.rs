@@ -22,7 +22,7 @@ pub use compare_members::{MemberComparison, MemberDigest};
 use eyrie_api::client::{Address, CallError, Client, Config, Repeat, Tls, TlsFiles, User};
 use eyrie_api::pb::AuthStatusRequest;
 use eyrie_api::unary::Unary;
-use eyrie_archive::record::AuthState;
+use eyrie_catalog::record::AuthState;
 pub use failure::unreachable;
 pub use live_records::{LiveSummary, count_and_hash};
 pub use members::Member;

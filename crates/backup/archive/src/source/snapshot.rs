@@ -20,7 +20,7 @@ use eyrie_api::pb::maintenance_client::MaintenanceClient;
 use eyrie_basics::UnixMillis;
 use eyrie_disk::snapshot::{HASH_LEN, HashKv, SnapshotFile, is_bump};
 use eyrie_disk::storage_version;
-use eyrie_milvus::RootFinder;
+use eyrie_milvus_formats::RootFinder;
 use eyrie_state::record;
 use eyrie_state::{Position, Revision};
 use sha2::{Digest, Sha256};

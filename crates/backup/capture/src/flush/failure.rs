@@ -1,9 +1,9 @@
 //! Why collections are not flushed, and what an operator can do.
 
-use eyrie_archive::record::Collection;
-use eyrie_milvus::census::{IDLE_CHECKPOINT_AGE_MAX_MS, WriteState};
-use eyrie_milvus::logical::names::DEFAULT_DATABASE;
-use eyrie_repository::wording::{duration, plural};
+use eyrie_archive::wording::{duration, plural};
+use eyrie_catalog::record::Collection;
+use eyrie_milvus_formats::census::{IDLE_CHECKPOINT_AGE_MAX_MS, WriteState};
+use eyrie_milvus_formats::logical::names::DEFAULT_DATABASE;
 
 /// Collections that a sentence names; the others are counted.
 const COLLECTIONS_NAMED: usize = 3;

@@ -12,8 +12,8 @@ mod once;
 mod schedule;
 mod take;
 
-use eyrie_milvus::census::WriteState;
-use eyrie_milvus::ids::CollectionId;
+use eyrie_milvus_formats::census::WriteState;
+use eyrie_milvus_formats::ids::CollectionId;
 
 pub use self::client::FlushClient;
 pub use self::failure::{Failure, FailureKind, Trouble};

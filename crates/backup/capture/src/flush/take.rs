@@ -3,12 +3,12 @@
 use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{Completeness, Revision, TimelineId, Verdict};
-use eyrie_repository::Result;
-use eyrie_repository::archive::catalog::OpenOptions;
-use eyrie_repository::config::{Config, invalid};
-use eyrie_repository::progress::Reporter;
-use eyrie_repository::wording::plural;
+use eyrie_archive::Result;
+use eyrie_archive::archive::catalog::OpenOptions;
+use eyrie_archive::config::{Config, invalid};
+use eyrie_archive::progress::Reporter;
+use eyrie_archive::wording::plural;
+use eyrie_catalog::{Completeness, Revision, TimelineId, Verdict};
 use futures::future::{BoxFuture, join_all};
 use serde::Serialize;
 
@@ -190,7 +190,7 @@ fn problem(outcome: Option<Result<Proof, Trouble>>, archived: Option<&Verdict>) 
 
 #[cfg(test)]
 mod tests {
-    use eyrie_archive::KeysNeeded;
+    use eyrie_catalog::KeysNeeded;
 
     use super::*;
 

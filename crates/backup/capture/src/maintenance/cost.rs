@@ -2,13 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eyrie_archive::Catalog;
-use eyrie_archive::record::Stored;
+use eyrie_archive::archive::running_backup::is_backup_running;
+use eyrie_archive::config::{AgentSection, ArchiveVolume, Config, QueueConfig, Volume, verification_reads_per_month};
+use eyrie_catalog::Catalog;
+use eyrie_catalog::record::Stored;
 use eyrie_object_storage::bucket::Traffic;
-use eyrie_repository::archive::running_backup::is_backup_running;
-use eyrie_repository::config::{
-    AgentSection, ArchiveVolume, Config, QueueConfig, Volume, verification_reads_per_month,
-};
 use serde::Serialize;
 
 use super::traffic::{ARCHIVE, MILVUS, MeasuredTraffic, name_buckets};

@@ -1,12 +1,12 @@
 //! Deletes a point in time or a timeline on request, directly or through the running backup.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::retention::{ForgetPlan, plan_forget};
-use eyrie_archive::{Catalog, RecordBody, Revision, TimelineId};
+use eyrie_archive::archive::readers::with_readers;
+use eyrie_archive::progress::Reporter;
+use eyrie_archive::{Archive, Result, Unguarded};
 use eyrie_basics::UnixMillis;
-use eyrie_repository::archive::readers::with_readers;
-use eyrie_repository::progress::Reporter;
-use eyrie_repository::{Archive, Result, Unguarded};
+use eyrie_catalog::retention::{ForgetPlan, plan_forget};
+use eyrie_catalog::{Catalog, RecordBody, Revision, TimelineId};
 
 use super::expire::{self, Deleted};
 use super::requests::{self, Request, Route, append_results};

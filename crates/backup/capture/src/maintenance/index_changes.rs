@@ -1,12 +1,12 @@
 //! Brings an object index up to date at a cost that follows the change, also after merges of the newest files,
 //! and compares it with the catalog.
 
-use eyrie_archive::record::Stored;
-use eyrie_archive::{Catalog, Index, Line, Seq, SourcePath};
+use eyrie_archive::Result;
+use eyrie_archive::archive::index::{of_index, open_lookup, read_index, read_lines, rebuild};
+use eyrie_catalog::record::Stored;
+use eyrie_catalog::{Catalog, Index, Line, Seq, SourcePath};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::PagedSet;
-use eyrie_repository::Result;
-use eyrie_repository::archive::index::{of_index, open_lookup, read_index, read_lines, rebuild};
 
 /// Applies the index files after record `as_of`. Returns the paths that may have changed; `None` if the whole index was
 /// merged since, and is read again.

@@ -8,15 +8,15 @@
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
-use eyrie_archive::keys::{KeyPlan, KeyRequest, KeyRing, KeyState, KeysChanged};
-use eyrie_archive::{Catalog, RecordBody};
+use eyrie_archive::archive::catalog::{Writer, is_guest};
+use eyrie_archive::archive::key_rings;
+use eyrie_archive::archive::running_backup::is_backup_running;
+use eyrie_archive::progress::Reporter;
+use eyrie_archive::{Archive, Error, ErrorKind, Result, Unguarded};
+use eyrie_catalog::keys::{KeyPlan, KeyRequest, KeyRing, KeyState, KeysChanged};
+use eyrie_catalog::{Catalog, RecordBody};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::{Identities, Recipients, ring_file};
-use eyrie_repository::archive::catalog::{Writer, is_guest};
-use eyrie_repository::archive::key_rings;
-use eyrie_repository::archive::running_backup::is_backup_running;
-use eyrie_repository::progress::Reporter;
-use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
 use eyrie_text::{advice, command};
 
 use super::requests;

@@ -6,15 +6,15 @@
 //! It needs no catalog and writes no record, so it works beside any writer, and also if the archive is damaged.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::limits::RECORD_BYTES_MAX;
-use eyrie_archive::retention::LockPass;
-use eyrie_archive::{UnixMillis, names};
+use eyrie_archive::archive::modified_at;
+use eyrie_archive::wording::plural;
+use eyrie_archive::{Archive, Error, ErrorKind, Result, Unguarded};
+use eyrie_catalog::limits::RECORD_BYTES_MAX;
+use eyrie_catalog::retention::LockPass;
+use eyrie_catalog::{UnixMillis, names};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{Bucket, Entry, ObjectLock};
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::archive::modified_at;
-use eyrie_repository::wording::plural;
-use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use serde::Serialize;

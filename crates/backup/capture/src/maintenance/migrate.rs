@@ -1,10 +1,10 @@
 //! Moves an archive to the newest format. That is one record, so an interrupted migration has happened or has not.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::RecordBody;
-use eyrie_archive::limits::FORMAT;
-use eyrie_archive::record::Migrated;
-use eyrie_repository::{Archive, Result};
+use eyrie_archive::{Archive, Result};
+use eyrie_catalog::RecordBody;
+use eyrie_catalog::limits::FORMAT;
+use eyrie_catalog::record::Migrated;
 
 use super::requests;
 

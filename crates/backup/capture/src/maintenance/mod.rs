@@ -17,12 +17,12 @@ pub mod traffic;
 pub mod verify;
 
 /// Runs a pass over many objects on another thread, so that a backup on this one continues.
-async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> eyrie_repository::Result<T> {
+async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> eyrie_archive::Result<T> {
     Ok(tokio::task::spawn_blocking(work).await?)
 }
 
 /// `None` if the file that a request has named does not exist.
-fn if_found<T>(response: eyrie_object_storage::Result<T>) -> eyrie_repository::Result<Option<T>> {
+fn if_found<T>(response: eyrie_object_storage::Result<T>) -> eyrie_archive::Result<Option<T>> {
     match response {
         Err(error) if error.is_not_found() => Ok(None),
         response => Ok(Some(response?)),

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use eyrie_archive::names::{self, PackId};
-use eyrie_archive::record::Stored;
-use eyrie_archive::{Entry, FileHash};
+use eyrie_archive::Result;
+use eyrie_archive::archive::pack::decode_contents;
+use eyrie_catalog::names::{self, PackId};
+use eyrie_catalog::record::Stored;
+use eyrie_catalog::{Entry, FileHash};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_repository::Result;
-use eyrie_repository::archive::pack::decode_contents;
 
 use super::if_found;
 use crate::limits::PACK_FILE_LEN_MAX;

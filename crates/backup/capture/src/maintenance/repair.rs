@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{RecordBody, Seq, names};
+use eyrie_archive::archive::catalog;
+use eyrie_archive::archive::index::{read_index, rebuild};
+use eyrie_archive::progress::{Event, Reporter};
+use eyrie_archive::{Archive, Error, ErrorKind, Result, Unguarded};
+use eyrie_catalog::{RecordBody, Seq, names};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_repository::archive::catalog;
-use eyrie_repository::archive::index::{read_index, rebuild};
-use eyrie_repository::progress::{Event, Reporter};
-use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
 use eyrie_text::{advice, command};
 use futures::{StreamExt, TryStreamExt};
 

@@ -6,16 +6,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::limits::REPAIRED_NAMED_MAX;
-use eyrie_archive::names::PackId;
-use eyrie_archive::packs::pack_of;
-use eyrie_archive::record::Stored;
-use eyrie_archive::replica::{CopyCollector, FileCopy, ObjectCopies};
-use eyrie_archive::{Catalog, Entry, FileHash, Index, StoredPath, names};
+use eyrie_archive::archive::index::read_index;
+use eyrie_archive::{Archive, ErrorKind, Result, Unguarded};
+use eyrie_catalog::limits::REPAIRED_NAMED_MAX;
+use eyrie_catalog::names::PackId;
+use eyrie_catalog::packs::pack_of;
+use eyrie_catalog::record::Stored;
+use eyrie_catalog::replica::{CopyCollector, FileCopy, ObjectCopies};
+use eyrie_catalog::{Catalog, Entry, FileHash, Index, StoredPath, names};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::PagedSet;
-use eyrie_repository::archive::index::read_index;
-use eyrie_repository::{Archive, ErrorKind, Result, Unguarded};
 
 use super::replica::transfer::{Transfer, transfer_all};
 use super::verify::Report;
@@ -125,7 +125,7 @@ async fn record(archive: &Archive, catalog: &Catalog, repaired: &[StoredPath]) -
 
 #[cfg(test)]
 mod tests {
-    use eyrie_archive::HashKind::{self, Blake3, Sha256};
+    use eyrie_catalog::HashKind::{self, Blake3, Sha256};
 
     use super::*;
 

@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use eyrie_api::backoff::Backoff;
-use eyrie_archive::limits::TRAFFIC_PERIOD_MS;
+use eyrie_archive::config::Config;
+use eyrie_archive::{Archive, Result, Unguarded};
 use eyrie_basics::UnixMillis;
+use eyrie_catalog::limits::TRAFFIC_PERIOD_MS;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, Traffic};
-use eyrie_repository::config::Config;
-use eyrie_repository::{Archive, Result, Unguarded};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 

@@ -4,21 +4,21 @@
 //! name if that is free; every other copy gets a name of its own.
 
 use bytes::Bytes;
-use eyrie_archive::names::{self, Encoding, Nonce, PackId, Packed, Version};
-use eyrie_archive::record::Stored;
-use eyrie_archive::{Entry, FileHash, HashKind, LivedMillis, SourcePath, StoredPath};
-use eyrie_milvus::file_ends::{END_LEN, FileEnd, ends_with_zeros, is_zeroed, marks_its_end, parse_log_path};
-use eyrie_milvus::rebuild::is_derived;
+use eyrie_archive::archive::cut_files::examine_in_bucket;
+use eyrie_archive::archive::download::{self, Check};
+use eyrie_archive::archive::{blocks, upload};
+use eyrie_archive::limits::{DOCUMENT_BYTES_MAX, SMALL_OBJECT_LEN_MAX};
+use eyrie_archive::milvus_bucket::proofs::prove;
+use eyrie_archive::{Error, ErrorKind};
+use eyrie_catalog::names::{self, Encoding, Nonce, PackId, Packed, Version};
+use eyrie_catalog::record::Stored;
+use eyrie_catalog::{Entry, FileHash, HashKind, LivedMillis, SourcePath, StoredPath};
+use eyrie_milvus_formats::file_ends::{END_LEN, FileEnd, ends_with_zeros, is_zeroed, marks_its_end, parse_log_path};
+use eyrie_milvus_formats::rebuild::is_derived;
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{Bucket, ByteRange, CopyCheck, Created, Reading, Stat, Written};
 use eyrie_object_storage::crypto::{Compress, Recipients, seal};
 use eyrie_object_storage::ids;
-use eyrie_repository::archive::cut_files::examine_in_bucket;
-use eyrie_repository::archive::download::{self, Check};
-use eyrie_repository::archive::{blocks, upload};
-use eyrie_repository::limits::{DOCUMENT_BYTES_MAX, SMALL_OBJECT_LEN_MAX};
-use eyrie_repository::milvus_bucket::proofs::prove;
-use eyrie_repository::{Error, ErrorKind};
 use futures::{StreamExt, TryStreamExt};
 
 use super::tracker::{Content, Miss, Wanted, What};
@@ -363,7 +363,7 @@ pub(super) fn of_upload(error: Error) -> CopyFault {
     }
 }
 
-fn invalid_name(error: eyrie_archive::Error) -> CopyFault {
+fn invalid_name(error: eyrie_catalog::Error) -> CopyFault {
     CopyFault::Permanent(error.into())
 }
 

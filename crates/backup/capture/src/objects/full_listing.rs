@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use eyrie_archive::SourcePath;
-use eyrie_milvus::{ObjectRoot, Release};
+use eyrie_archive::Result;
+use eyrie_archive::milvus_bucket::own_names::OWN_NAMES;
+use eyrie_archive::wording::{duration, plural};
+use eyrie_catalog::SourcePath;
+use eyrie_milvus_formats::{ObjectRoot, Release};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_repository::Result;
-use eyrie_repository::milvus_bucket::own_names::OWN_NAMES;
-use eyrie_repository::wording::{duration, plural};
 use eyrie_text::{byte_size, printable};
 use futures::TryStreamExt;
 use tokio::time::Instant;

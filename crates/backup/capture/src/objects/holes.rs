@@ -1,9 +1,9 @@
 //! Keeps the catalog's ranges of missing objects equal to what the tracker knows, and explains new ones.
 
-use eyrie_archive::record::{HoleCause, HoleFound, HoleHealed};
-use eyrie_archive::{Catalog, MissingData, RecordBody, Seq};
-use eyrie_repository::archive::catalog::Writer;
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_archive::archive::catalog::Writer;
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_catalog::record::{HoleCause, HoleFound, HoleHealed};
+use eyrie_catalog::{Catalog, MissingData, RecordBody, Seq};
 use eyrie_text::command;
 
 use super::{Mirror, misplaced};

@@ -3,12 +3,12 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use eyrie_archive::{Catalog, Index, Line, Revision, SourcePath};
-use eyrie_milvus::References;
+use eyrie_archive::archive::index::{Lookup, open_lookup, read_index};
+use eyrie_archive::change::RevisionChanges;
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_catalog::{Catalog, Index, Line, Revision, SourcePath};
+use eyrie_milvus_formats::References;
 use eyrie_object_storage::bucket::{Bucket, Purpose};
-use eyrie_repository::archive::index::{Lookup, open_lookup, read_index};
-use eyrie_repository::change::RevisionChanges;
-use eyrie_repository::{Error, ErrorKind, Result};
 use tokio::task::{JoinError, JoinSet, spawn_blocking};
 use tokio::time::Instant;
 

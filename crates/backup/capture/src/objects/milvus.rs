@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_archive::Revision;
-use eyrie_milvus::census::Census;
-use eyrie_milvus::{Change, Layout, References, UnsupportedLayout};
+use eyrie_archive::change::Event;
+use eyrie_archive::milvus_bucket::MilvusBucket;
+use eyrie_archive::source::DownloadedSnapshot;
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_catalog::Revision;
+use eyrie_milvus_formats::census::Census;
+use eyrie_milvus_formats::{Change, Layout, References, UnsupportedLayout};
 use eyrie_paged::PagedMap;
-use eyrie_repository::change::Event;
-use eyrie_repository::milvus_bucket::MilvusBucket;
-use eyrie_repository::source::DownloadedSnapshot;
-use eyrie_repository::{Error, ErrorKind, Result};
 
 /// The Milvus instances in an etcd.
 #[derive(Debug, Clone, Default)]

@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use eyrie_archive::Entry;
-use eyrie_archive::names::PackId;
-use eyrie_repository::Result;
-use eyrie_repository::archive::pack::PackWriter;
+use eyrie_archive::Result;
+use eyrie_archive::archive::pack::PackWriter;
+use eyrie_catalog::Entry;
+use eyrie_catalog::names::PackId;
 use tokio::time::Instant;
 
 use super::copy::{CopyFault, CopyResult, SmallObjects, of_upload};

@@ -3,19 +3,19 @@
 use std::collections::BTreeSet;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::index::encode_piece;
-use eyrie_archive::limits::REPAIRED_NAMED_MAX;
-use eyrie_archive::record::{ObjectsMirrored, Stored};
-use eyrie_archive::{
+use eyrie_archive::Result;
+use eyrie_archive::archive::catalog::Writer;
+use eyrie_archive::archive::upload;
+use eyrie_basics::UnixMillis;
+use eyrie_catalog::index::encode_piece;
+use eyrie_catalog::limits::REPAIRED_NAMED_MAX;
+use eyrie_catalog::record::{ObjectsMirrored, Stored};
+use eyrie_catalog::{
     Catalog, Entry, Line, RecordBody, ReferencedRange, Revision, SourcePath, StoredPath, TimelineId, names,
 };
-use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::ids;
-use eyrie_repository::Result;
-use eyrie_repository::archive::catalog::Writer;
-use eyrie_repository::archive::upload;
 
 use super::Mirror;
 use super::tracker::{Content, IndexUpdate, ObjectTracker};

@@ -4,14 +4,14 @@
 use std::collections::BTreeSet;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::limits::REPAIRED_NAMED_MAX;
-use eyrie_archive::{Entry, Line, StoredPath};
+use eyrie_archive::Result;
+use eyrie_archive::archive::catalog::Writer;
+use eyrie_archive::archive::index::read_index;
 use eyrie_basics::UnixMillis;
+use eyrie_catalog::limits::REPAIRED_NAMED_MAX;
+use eyrie_catalog::{Entry, Line, StoredPath};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
-use eyrie_repository::Result;
-use eyrie_repository::archive::catalog::Writer;
-use eyrie_repository::archive::index::read_index;
 use futures::StreamExt;
 
 use super::copy::{Copier, CopyFault};

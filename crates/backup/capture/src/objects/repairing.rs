@@ -1,7 +1,7 @@
 //! Copies damaged objects again while the mirror runs. A separate command uses `repair.rs`.
 
-use eyrie_archive::Entry;
-use eyrie_repository::{Error, ErrorKind};
+use eyrie_archive::{Error, ErrorKind};
+use eyrie_catalog::Entry;
 use tokio::time::Instant;
 
 use super::copy::CopyFault;

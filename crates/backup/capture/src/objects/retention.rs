@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_archive::Entry;
-use eyrie_archive::names::PackId;
-use eyrie_archive::packs::pack_of;
+use eyrie_catalog::Entry;
+use eyrie_catalog::names::PackId;
+use eyrie_catalog::packs::pack_of;
 
 use super::Mirror;
 use super::tracker::Content;

@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-use eyrie_archive::record::{ChannelMark, RowLogStart, RowMark};
-use eyrie_archive::{Catalog, Timeline};
+use eyrie_archive::archive::rows::{last_of, millis_of};
+use eyrie_archive::queue::{LogState, MessageTime, Probe, begin_channel, check_first};
 use eyrie_basics::UnixMillis;
-use eyrie_message_queue::{Message, compare_ids, kind_of_type};
-use eyrie_milvus::QueueKind;
-use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::wal::{LogMessage, LogPositions, PhysicalChannel};
-use eyrie_repository::archive::rows::{last_of, millis_of};
-use eyrie_repository::queue::{LogState, MessageTime, Probe, begin_channel, check_first};
+use eyrie_catalog::record::{ChannelMark, RowLogStart, RowMark};
+use eyrie_catalog::{Catalog, Timeline};
+use eyrie_milvus_formats::QueueKind;
+use eyrie_milvus_formats::ids::HybridTs;
+use eyrie_milvus_formats::wal::{LogMessage, LogPositions, PhysicalChannel};
+use eyrie_milvus_queues::{Message, compare_ids, kind_of_type};
 
 use super::switch::describe_unknown_queue;
 use super::{Failure, Follower};

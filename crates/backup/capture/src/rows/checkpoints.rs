@@ -2,14 +2,14 @@
 
 use std::cmp::Ordering;
 
-use eyrie_archive::UnixMillis;
-use eyrie_archive::record::ChannelMark;
-use eyrie_message_queue::compare_ids;
-use eyrie_milvus::QueueKind;
-use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::wal::PhysicalChannel;
-use eyrie_repository::archive::rows::millis_of;
-use eyrie_repository::queue::last_read_ms;
+use eyrie_archive::archive::rows::millis_of;
+use eyrie_archive::queue::last_read_ms;
+use eyrie_catalog::UnixMillis;
+use eyrie_catalog::record::ChannelMark;
+use eyrie_milvus_formats::QueueKind;
+use eyrie_milvus_formats::ids::HybridTs;
+use eyrie_milvus_formats::wal::PhysicalChannel;
+use eyrie_milvus_queues::compare_ids;
 
 use super::switch::describe_unknown_queue;
 use super::{Failure, Follower};

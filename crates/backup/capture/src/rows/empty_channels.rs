@@ -4,13 +4,13 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use eyrie_archive::UnixMillis;
-use eyrie_archive::record::ChannelMark;
-use eyrie_message_queue::{Message, compare_ids};
-use eyrie_milvus::QueueKind;
-use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::wal::{Body, LogMessage};
-use eyrie_repository::archive::rows::{last_of, millis_of};
+use eyrie_archive::archive::rows::{last_of, millis_of};
+use eyrie_catalog::UnixMillis;
+use eyrie_catalog::record::ChannelMark;
+use eyrie_milvus_formats::QueueKind;
+use eyrie_milvus_formats::ids::HybridTs;
+use eyrie_milvus_formats::wal::{Body, LogMessage};
+use eyrie_milvus_queues::{Message, compare_ids};
 
 use super::{Failure, Follower};
 use crate::limits::ROWS_SEARCH_PAUSE_FACTOR;

@@ -1,11 +1,11 @@
 //! Compares Milvus's flushes with the inserts that the follower has read.
 
-use eyrie_archive::record::{Collection, SegmentFault, SegmentFaultKind, UnseenRows};
-use eyrie_archive::{RecordBody, Revision, UnixMillis};
-use eyrie_milvus::census::Census;
-use eyrie_milvus::ids::{FieldId, HybridTs, SegmentPath};
-use eyrie_milvus::{Key, LogKind};
-use eyrie_repository::wording::plural;
+use eyrie_archive::wording::plural;
+use eyrie_catalog::record::{Collection, SegmentFault, SegmentFaultKind, UnseenRows};
+use eyrie_catalog::{RecordBody, Revision, UnixMillis};
+use eyrie_milvus_formats::census::Census;
+use eyrie_milvus_formats::ids::{FieldId, HybridTs, SegmentPath};
+use eyrie_milvus_formats::{Key, LogKind};
 
 use super::keys::read_pair;
 use super::{Failure, Follower};

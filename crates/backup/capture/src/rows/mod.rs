@@ -21,16 +21,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use eyrie_archive::record::{ChannelMark, RowMark, RowStop, RowsCut, RowsStopped};
-use eyrie_archive::{Catalog, RecordBody, Revision, TimelineId, UnixMillis};
-use eyrie_message_queue::{QueueConfig, QueueReader};
-use eyrie_milvus::ids::SegmentId;
-use eyrie_milvus::wal::{FlushedRows, LogPositions, PhysicalChannel};
-use eyrie_milvus::{QueueKind, Roots};
-use eyrie_repository::archive::rows::{self, millis_of};
-use eyrie_repository::queue::{Followed, LogState, Round};
-use eyrie_repository::source::Source;
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_archive::archive::rows::{self, millis_of};
+use eyrie_archive::queue::{Followed, LogState, Round};
+use eyrie_archive::source::Source;
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_catalog::record::{ChannelMark, RowMark, RowStop, RowsCut, RowsStopped};
+use eyrie_catalog::{Catalog, RecordBody, Revision, TimelineId, UnixMillis};
+use eyrie_milvus_formats::ids::SegmentId;
+use eyrie_milvus_formats::wal::{FlushedRows, LogPositions, PhysicalChannel};
+use eyrie_milvus_formats::{QueueKind, Roots};
+use eyrie_milvus_queues::{QueueConfig, QueueReader};
 use tokio::sync::{mpsc, watch};
 
 use self::channels::{EarlierLogs, find_read_id, list_ends};
@@ -149,8 +149,8 @@ impl Failure {
     }
 }
 
-impl From<eyrie_message_queue::Error> for Failure {
-    fn from(error: eyrie_message_queue::Error) -> Self {
+impl From<eyrie_milvus_queues::Error> for Failure {
+    fn from(error: eyrie_milvus_queues::Error) -> Self {
         Self::Queue(error.into())
     }
 }

@@ -1,11 +1,11 @@
 //! Reads the channels of a round, and passes their messages to the log.
 
-use eyrie_archive::record::ChannelMark;
-use eyrie_message_queue::{Batch, Channel, QueueReader};
-use eyrie_milvus::QueueKind;
-use eyrie_repository::limits::ROWS_PART_LEN;
-use eyrie_repository::queue::read_on;
-use eyrie_repository::source::Source;
+use eyrie_archive::limits::ROWS_PART_LEN;
+use eyrie_archive::queue::read_on;
+use eyrie_archive::source::Source;
+use eyrie_catalog::record::ChannelMark;
+use eyrie_milvus_formats::QueueKind;
+use eyrie_milvus_queues::{Batch, Channel, QueueReader};
 
 use super::checkpoints::find_longest_silence;
 use super::idle::Activity;
@@ -119,7 +119,7 @@ async fn poll(
     channel: &Channel,
     mark: &ChannelMark,
     keys: Option<(&Source, String)>,
-) -> eyrie_message_queue::Result<Polled> {
+) -> eyrie_milvus_queues::Result<Polled> {
     if let Some((source, prefix)) = keys
         && let Some(idle) = reader.read_idle(channel, &mark.id).await?
     {

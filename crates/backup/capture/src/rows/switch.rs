@@ -3,15 +3,15 @@
 //! A channel rests at the announcement until the new queue has a later message. That message shows where the old queue
 //! ends, also if Milvus has switched back since.
 
-use eyrie_archive::record::{ChannelMark, SwitchedQueue};
-use eyrie_message_queue::Message;
-use eyrie_milvus::QueueKind;
-use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::wal::{NamedQueue, is_opening_tick};
-use eyrie_repository::archive::rows::millis_of;
-use eyrie_repository::limits::ROWS_BATCH_LEN;
-use eyrie_repository::queue::{Probe, check_first};
-use eyrie_repository::{Error, ErrorKind};
+use eyrie_archive::archive::rows::millis_of;
+use eyrie_archive::limits::ROWS_BATCH_LEN;
+use eyrie_archive::queue::{Probe, check_first};
+use eyrie_archive::{Error, ErrorKind};
+use eyrie_catalog::record::{ChannelMark, SwitchedQueue};
+use eyrie_milvus_formats::QueueKind;
+use eyrie_milvus_formats::ids::HybridTs;
+use eyrie_milvus_formats::wal::{NamedQueue, is_opening_tick};
+use eyrie_milvus_queues::Message;
 
 use super::{Failure, Follower};
 

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use eyrie_repository::change::RevisionChanges;
+use eyrie_archive::change::RevisionChanges;
 use eyrie_state::Revision;
 
 use super::idle::is_idle_change;
@@ -104,8 +104,8 @@ impl SegmentBatcher {
 
 #[cfg(test)]
 mod tests {
+    use eyrie_archive::change::Event;
     use eyrie_basics::UnixMillis;
-    use eyrie_repository::change::Event;
 
     use super::*;
 

@@ -4,18 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
-use eyrie_archive::limits::COLLECTIONS_NAMED_MAX;
-use eyrie_archive::record::{CollectionPeak, Decrease, MilvusSummary, SegmentFault, Unnamed};
-use eyrie_archive::{RecordBody, Revision, TimelineId};
-use eyrie_milvus::census::{Census, WriteState};
-use eyrie_milvus::ids::CollectionId;
-use eyrie_milvus::wal::{is_beyond_log, is_collection};
-use eyrie_milvus::{Layout, RootFinder, Roots};
-use eyrie_repository::Result;
-use eyrie_repository::archive::archive_reader::KeySpace;
-use eyrie_repository::change::{Event, RevisionChanges};
-use eyrie_repository::config::Config;
-use eyrie_repository::source::Source;
+use eyrie_archive::Result;
+use eyrie_archive::archive::archive_reader::KeySpace;
+use eyrie_archive::change::{Event, RevisionChanges};
+use eyrie_archive::config::Config;
+use eyrie_archive::source::Source;
+use eyrie_catalog::limits::COLLECTIONS_NAMED_MAX;
+use eyrie_catalog::record::{CollectionPeak, Decrease, MilvusSummary, SegmentFault, Unnamed};
+use eyrie_catalog::{RecordBody, Revision, TimelineId};
+use eyrie_milvus_formats::census::{Census, WriteState};
+use eyrie_milvus_formats::ids::CollectionId;
+use eyrie_milvus_formats::wal::{is_beyond_log, is_collection};
+use eyrie_milvus_formats::{Layout, RootFinder, Roots};
 
 use super::run::Run;
 use super::segment_faults::{describe_doubled, describe_shrunk};
@@ -136,7 +136,7 @@ impl Collections {
         {
             peak.add_to(&mut peaks);
         }
-        peaks.truncate(eyrie_archive::limits::NAMED_MAX);
+        peaks.truncate(eyrie_catalog::limits::NAMED_MAX);
         peaks
     }
 

@@ -5,17 +5,17 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::catalog::PendingDeletion;
-use eyrie_archive::names::{self, PackId};
-use eyrie_archive::packs::pack_of;
-use eyrie_archive::record::Expired;
-use eyrie_archive::retention::plan_superseded;
-use eyrie_archive::{Entry, RecordBody, Seq};
+use eyrie_archive::archive::index::rebuild::Rebuilt;
+use eyrie_archive::archive::readers::with_readers;
+use eyrie_archive::progress::Reporter;
+use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_basics::UnixMillis;
-use eyrie_repository::archive::index::rebuild::Rebuilt;
-use eyrie_repository::archive::readers::with_readers;
-use eyrie_repository::progress::Reporter;
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_catalog::catalog::PendingDeletion;
+use eyrie_catalog::names::{self, PackId};
+use eyrie_catalog::packs::pack_of;
+use eyrie_catalog::record::Expired;
+use eyrie_catalog::retention::plan_superseded;
+use eyrie_catalog::{Entry, RecordBody, Seq};
 use tokio::sync::{mpsc, oneshot};
 
 use super::collections::CollectionWrites;

@@ -2,11 +2,11 @@
 
 use std::time::Instant;
 
-use eyrie_archive::RecordBody;
-use eyrie_archive::record::{Branch, FullTaken, Source, TimelineBegan};
-use eyrie_repository::Result;
-use eyrie_repository::progress::Event;
-use eyrie_repository::receipt::RestoreReceipt;
+use eyrie_archive::Result;
+use eyrie_archive::progress::Event;
+use eyrie_archive::receipt::RestoreReceipt;
+use eyrie_catalog::RecordBody;
+use eyrie_catalog::record::{Branch, FullTaken, Source, TimelineBegan};
 use tokio::task::JoinHandle;
 
 use super::begin::OTHER_MILVUS;

@@ -4,10 +4,10 @@
 
 use std::time::Instant;
 
-use eyrie_archive::RecordBody;
-use eyrie_archive::record::{RowMark, RowsCut};
-use eyrie_repository::Result;
-use eyrie_repository::change::{Event, RevisionChanges};
+use eyrie_archive::Result;
+use eyrie_archive::change::{Event, RevisionChanges};
+use eyrie_catalog::RecordBody;
+use eyrie_catalog::record::{RowMark, RowsCut};
 
 use super::run::Run;
 

@@ -5,13 +5,13 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use eyrie_archive::names::Encoding;
-use eyrie_archive::record::{Inline, Segment, TailStored};
-use eyrie_archive::{Catalog, Revision, StoredPath, TimelineId};
+use eyrie_archive::Result;
+use eyrie_archive::archive::upload::{self, Packed};
+use eyrie_catalog::names::Encoding;
+use eyrie_catalog::record::{Inline, Segment, TailStored};
+use eyrie_catalog::{Catalog, Revision, StoredPath, TimelineId};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
-use eyrie_repository::Result;
-use eyrie_repository::archive::upload::{self, Packed};
 use futures::{StreamExt, TryStreamExt};
 
 use crate::limits::{FILES_AFTER_PAUSE, INLINE_LEN_MAX, INLINE_PAUSE, INLINE_STORED_AT_ONCE};
@@ -65,7 +65,7 @@ impl Leftovers {
 pub(super) async fn encode_or_upload(
     bucket: &Bucket,
     to: &Recipients,
-    name: impl FnOnce(Encoding) -> Result<StoredPath, eyrie_archive::Error>,
+    name: impl FnOnce(Encoding) -> Result<StoredPath, eyrie_catalog::Error>,
     plain: Bytes,
 ) -> Result<(Packed, Option<Inline>)> {
     let memory = Bucket::memory();

@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
-use eyrie_archive::record::AuthState;
-use eyrie_repository::{ErrorKind, Result};
+use eyrie_archive::{ErrorKind, Result};
+use eyrie_catalog::record::AuthState;
 use futures::FutureExt;
 use tokio::task::JoinHandle;
 

@@ -9,15 +9,15 @@
 
 use std::time::{Duration, Instant};
 
-use eyrie_archive::limits::MERGE_SPAN_MS;
-use eyrie_archive::record::{Segment as SegmentRecord, TailMerged};
-use eyrie_archive::{Catalog, RecordBody, TimelineId};
+use eyrie_archive::archive::index::rebuild::{self, Rebuilt};
+use eyrie_archive::archive::segment::Segment;
+use eyrie_archive::change::RevisionChanges;
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_catalog::limits::MERGE_SPAN_MS;
+use eyrie_catalog::record::{Segment as SegmentRecord, TailMerged};
+use eyrie_catalog::{Catalog, RecordBody, TimelineId};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::{Identities, Recipients};
-use eyrie_repository::archive::index::rebuild::{self, Rebuilt};
-use eyrie_repository::archive::segment::Segment;
-use eyrie_repository::change::RevisionChanges;
-use eyrie_repository::{Error, ErrorKind, Result};
 use tokio::task::JoinSet;
 
 use super::begin::available_identities;

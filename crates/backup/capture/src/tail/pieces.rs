@@ -3,16 +3,16 @@
 
 use std::time::Instant;
 
-use eyrie_archive::record::{CollectionPeak, MilvusSummary, Segment as SegmentRecord, TailCut};
-use eyrie_archive::{RecordBody, TimelineId, UnixMillis, names};
+use eyrie_archive::archive::segment::Segment;
+use eyrie_archive::archive::upload::{self, Packed};
+use eyrie_archive::progress::Event;
+use eyrie_archive::without_milvus::WithoutMilvus;
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_catalog::record::{CollectionPeak, MilvusSummary, Segment as SegmentRecord, TailCut};
+use eyrie_catalog::{RecordBody, TimelineId, UnixMillis, names};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::ids;
-use eyrie_repository::archive::segment::Segment;
-use eyrie_repository::archive::upload::{self, Packed};
-use eyrie_repository::progress::Event;
-use eyrie_repository::without_milvus::WithoutMilvus;
-use eyrie_repository::{Error, ErrorKind, Result};
 
 use super::inline::encode_or_upload;
 use super::run::Run;

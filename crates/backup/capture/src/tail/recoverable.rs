@@ -1,7 +1,7 @@
 //! Reports up to which revision the archive can be restored, objects included, and since when the rest is waiting.
 
-use eyrie_archive::{Catalog, Cause, Protection, Revision, UnixMillis};
-use eyrie_repository::progress::Event;
+use eyrie_archive::progress::Event;
+use eyrie_catalog::{Catalog, Cause, Protection, Revision, UnixMillis};
 
 use super::run::Run;
 

@@ -5,10 +5,10 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use eyrie_archive::WriterId;
+use eyrie_archive::archive::running_backup::is_renewal;
+use eyrie_archive::{Archive, Result, Unguarded};
+use eyrie_catalog::WriterId;
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_repository::archive::running_backup::is_renewal;
-use eyrie_repository::{Archive, Result, Unguarded};
 use serde_json::Value;
 use tokio::task::JoinSet;
 

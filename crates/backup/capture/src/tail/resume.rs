@@ -5,9 +5,9 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_repository::Result;
-use eyrie_repository::archive::catalog::OpenOptions;
-use eyrie_repository::progress::{Event, Reporter};
+use eyrie_archive::Result;
+use eyrie_archive::archive::catalog::OpenOptions;
+use eyrie_archive::progress::{Event, Reporter};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 

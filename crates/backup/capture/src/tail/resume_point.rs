@@ -1,12 +1,12 @@
 //! Reads the state of the source at which a run continues an earlier one.
 
-use eyrie_archive::{Revision, Timeline};
-use eyrie_milvus::census::Census;
-use eyrie_milvus::object::is_written_again;
-use eyrie_milvus::{References, RootFinder, Roots};
+use eyrie_archive::Result;
+use eyrie_archive::change::Event;
+use eyrie_catalog::{Revision, Timeline};
+use eyrie_milvus_formats::census::Census;
+use eyrie_milvus_formats::object::is_written_again;
+use eyrie_milvus_formats::{References, RootFinder, Roots};
 use eyrie_paged::PagedMap;
-use eyrie_repository::Result;
-use eyrie_repository::change::Event;
 
 use crate::objects::milvus::apply;
 use crate::objects::tracker::History;

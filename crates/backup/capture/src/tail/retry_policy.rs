@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use eyrie_api::backoff::Backoff;
+use eyrie_archive::progress::{Event, Reporter};
+use eyrie_archive::{Error, ErrorKind};
 use eyrie_object_storage as storage;
-use eyrie_repository::progress::{Event, Reporter};
-use eyrie_repository::{Error, ErrorKind};
 
 use crate::limits::{TAIL_RETRY_FIRST, TAIL_RETRY_MAX};
 

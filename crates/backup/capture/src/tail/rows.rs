@@ -2,14 +2,14 @@
 
 use std::time::Instant;
 
-use eyrie_archive::record::{RowStop, RowsCut, RowsMerged, RowsStopped};
-use eyrie_archive::{RecordBody, Revision, UnixMillis};
-use eyrie_milvus::wal::GrowingSegments;
-use eyrie_repository::archive::rows;
-use eyrie_repository::change::{self, RevisionChanges};
-use eyrie_repository::progress::Event;
-use eyrie_repository::queue::Followed;
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_archive::archive::rows;
+use eyrie_archive::change::{self, RevisionChanges};
+use eyrie_archive::progress::Event;
+use eyrie_archive::queue::Followed;
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_catalog::record::{RowStop, RowsCut, RowsMerged, RowsStopped};
+use eyrie_catalog::{RecordBody, Revision, UnixMillis};
+use eyrie_milvus_formats::wal::GrowingSegments;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 

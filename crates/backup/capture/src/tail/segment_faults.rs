@@ -1,13 +1,13 @@
 //! Records the segments that Milvus has stored wrongly.
 
-use eyrie_archive::limits::COLLECTIONS_NAMED_MAX;
-use eyrie_archive::record::{Collection, SegmentFault, SegmentFaultKind};
-use eyrie_archive::{RecordBody, Revision};
-use eyrie_milvus::census::{Census, DoubledSegment, ShrunkSegment};
-use eyrie_milvus::ids::{CollectionId, HybridTs, SegmentId};
-use eyrie_repository::Result;
-use eyrie_repository::change::RevisionChanges;
-use eyrie_repository::progress::Event;
+use eyrie_archive::Result;
+use eyrie_archive::change::RevisionChanges;
+use eyrie_archive::progress::Event;
+use eyrie_catalog::limits::COLLECTIONS_NAMED_MAX;
+use eyrie_catalog::record::{Collection, SegmentFault, SegmentFaultKind};
+use eyrie_catalog::{RecordBody, Revision};
+use eyrie_milvus_formats::census::{Census, DoubledSegment, ShrunkSegment};
+use eyrie_milvus_formats::ids::{CollectionId, HybridTs, SegmentId};
 
 use super::run::Run;
 

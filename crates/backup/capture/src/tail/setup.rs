@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
-use eyrie_archive::Sha256;
-use eyrie_repository::archive::setup::Setup;
+use eyrie_archive::archive::setup::Setup;
+use eyrie_catalog::Sha256;
 
 use super::run::Run;
 use crate::limits::SETUP_CHECK_EVERY;

@@ -2,8 +2,8 @@
 
 use eyrie_api::mvccpb::event::EventType;
 use eyrie_api::mvccpb::{self};
+use eyrie_archive::change::{Event, RevisionChanges};
 use eyrie_basics::UnixMillis;
-use eyrie_repository::change::{Event, RevisionChanges};
 use eyrie_state::{LeaseId, Revision};
 
 /// Collects events until a revision is complete. `last` is the last revision that was returned.

@@ -9,8 +9,8 @@
 //! watch. Every range is checked for gaps, and the next one begins where it ends. Pure.
 
 use eyrie_api::mvccpb;
+use eyrie_archive::change::RevisionChanges;
 use eyrie_basics::UnixMillis;
-use eyrie_repository::change::RevisionChanges;
 use eyrie_state::Revision;
 
 use super::assemble::{Assembler, Missing};

@@ -11,10 +11,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::record::{Plain, Segment, Stored};
+use eyrie_archive::change::{Event, RevisionChanges};
+use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_basics::UnixMillis;
-use eyrie_repository::change::{Event, RevisionChanges};
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_catalog::record::{Plain, Segment, Stored};
 use eyrie_state::{ClusterId, Revision};
 use sha2::{Digest, Sha256};
 use tokio::sync::{mpsc, oneshot};
@@ -62,7 +62,7 @@ pub(crate) fn describe_segment(revisions: &[RevisionChanges], plain: Plain, stor
         first_at_ms: first.received_at,
         last_at_ms: last.received_at,
         events: revisions.iter().map(|changes| changes.events.len() as u64).sum(),
-        end: Some(eyrie_archive::Sha256(digest(last))),
+        end: Some(eyrie_catalog::Sha256(digest(last))),
         followed_as: None,
         plain,
         stored,

@@ -26,11 +26,11 @@ use eyrie_api::pb::watch_request::RequestUnion;
 use eyrie_api::pb::{
     RangeRequest, RangeResponse, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
+use eyrie_archive::change::RevisionChanges;
+use eyrie_archive::limits::{ASK_LIMIT, MESSAGE_LEN_MAX, RESTORED_REVISION_JUMP};
+use eyrie_archive::source::Source;
+use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_basics::UnixMillis;
-use eyrie_repository::change::RevisionChanges;
-use eyrie_repository::limits::{ASK_LIMIT, MESSAGE_LEN_MAX, RESTORED_REVISION_JUMP};
-use eyrie_repository::source::Source;
-use eyrie_repository::{Error, ErrorKind, Result};
 use eyrie_state::{ClusterId, Revision};
 use futures::FutureExt;
 use tokio::sync::{mpsc, oneshot};

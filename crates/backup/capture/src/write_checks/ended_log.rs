@@ -4,16 +4,16 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_archive::UnixMillis;
-use eyrie_archive::record::{ChannelMark, CheckState, Collection, MissingWrites};
-use eyrie_archive::rows::RowLog;
-use eyrie_message_queue::kind_of_type;
-use eyrie_milvus::Roots;
-use eyrie_milvus::ids::{CollectionId, HybridTs};
-use eyrie_milvus::wal::{Body, LogMessage, LogPositions, StoredSegments, Transactions};
-use eyrie_repository::Result;
-use eyrie_repository::archive::rows::{RowCount, millis_of, read_counts};
-use eyrie_repository::queue::earliest_id;
+use eyrie_archive::Result;
+use eyrie_archive::archive::rows::{RowCount, millis_of, read_counts};
+use eyrie_archive::queue::earliest_id;
+use eyrie_catalog::UnixMillis;
+use eyrie_catalog::record::{ChannelMark, CheckState, Collection, MissingWrites};
+use eyrie_catalog::rows::RowLog;
+use eyrie_milvus_formats::Roots;
+use eyrie_milvus_formats::ids::{CollectionId, HybridTs};
+use eyrie_milvus_formats::wal::{Body, LogMessage, LogPositions, StoredSegments, Transactions};
+use eyrie_milvus_queues::kind_of_type;
 
 use super::stored_deletes::StoredDeletes;
 use super::{CheckResult, CurrentQueue, WriteChecker};

@@ -6,13 +6,13 @@ mod ended_log;
 mod replay;
 mod stored_deletes;
 
-use eyrie_archive::record::{CheckState, MissingWrites};
-use eyrie_message_queue::{Channel, Queue, QueueReader};
-use eyrie_milvus::wal::{LogPositions, StoredSegments};
-use eyrie_milvus::{QueueKind, Roots};
-use eyrie_repository::Result;
-use eyrie_repository::milvus_bucket::MilvusBucket;
-use eyrie_repository::queue::{Probe, locate_queue};
+use eyrie_archive::Result;
+use eyrie_archive::milvus_bucket::MilvusBucket;
+use eyrie_archive::queue::{Probe, locate_queue};
+use eyrie_catalog::record::{CheckState, MissingWrites};
+use eyrie_milvus_formats::wal::{LogPositions, StoredSegments};
+use eyrie_milvus_formats::{QueueKind, Roots};
+use eyrie_milvus_queues::{Channel, Queue, QueueReader};
 
 use crate::rows::read_positions;
 use crate::snapshot::BackupJob;

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_archive::Revision;
-use eyrie_archive::record::{CheckState, Collection, MissingWrites};
-use eyrie_milvus::Roots;
-use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::wal::{LogPositions, Presence, ReplayScan, ReplayedShard, StoredSegments};
-use eyrie_repository::receipt::{ReplaySummary, RestoreReceipt};
-use eyrie_repository::{ErrorKind, Result};
+use eyrie_archive::receipt::{ReplaySummary, RestoreReceipt};
+use eyrie_archive::{ErrorKind, Result};
+use eyrie_catalog::Revision;
+use eyrie_catalog::record::{CheckState, Collection, MissingWrites};
+use eyrie_milvus_formats::Roots;
+use eyrie_milvus_formats::ids::HybridTs;
+use eyrie_milvus_formats::wal::{LogPositions, Presence, ReplayScan, ReplayedShard, StoredSegments};
 
 use super::{CheckResult, WriteChecker};
 

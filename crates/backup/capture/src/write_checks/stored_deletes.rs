@@ -4,10 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_milvus::ids::{CollectionId, FieldId, HybridTs, PartitionId, SegmentId, SegmentPath};
-use eyrie_milvus::value::SegmentLevel;
-use eyrie_milvus::wal::StoredSegments;
-use eyrie_milvus::{Key, LogKind, Roots, Value};
+use eyrie_milvus_formats::ids::{CollectionId, FieldId, HybridTs, PartitionId, SegmentId, SegmentPath};
+use eyrie_milvus_formats::value::SegmentLevel;
+use eyrie_milvus_formats::wal::StoredSegments;
+use eyrie_milvus_formats::{Key, LogKind, Roots, Value};
 
 /// From one hybrid timestamp to another. An end of zero is not known.
 type TimeRange = (u64, u64);

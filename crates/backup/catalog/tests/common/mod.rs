@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_archive::{
+use eyrie_catalog::{
     ArchiveId, Catalog, Entry, Error, Link, LivedMillis, Load, Reading, RecordBody, Revision, Seq, Sha256, SourcePath,
     Start, Step, StoredPath, TimelineId, UnixMillis, WriterId, names,
     record::{

@@ -1,6 +1,6 @@
 //! A random history of an archive that checks the retention rules at every expiry.
 
-use eyrie_archive::{
+use eyrie_catalog::{
     Catalog, Entry, Index, Line, LivedMillis, RecordBody, ReferencedRange, Revision, Seq, SourcePath, StoredPath,
     TimelineId, UnixMillis, names,
     record::{
@@ -195,7 +195,7 @@ impl RandomHistory {
         };
         self.archive.write(RecordBody::ObjectsMirrored(what));
         if self.chance.below(4) == 0 {
-            let lines = eyrie_archive::index::decode_piece(&self.index.merged()).unwrap();
+            let lines = eyrie_catalog::index::decode_piece(&self.index.merged()).unwrap();
             let (up_to, objects) = (self.archive.catalog.head().seq, lines.len() as u64);
             let piece = self.piece(lines);
             let (bytes, stored_bytes) = (7 * objects, 1000 * objects);
@@ -239,7 +239,7 @@ impl RandomHistory {
         }
         self.removed += 1;
         if !objects.removed.is_empty() {
-            let list = self.piece(eyrie_archive::index::decode_piece(&objects.list()).unwrap());
+            let list = self.piece(eyrie_catalog::index::decode_piece(&objects.list()).unwrap());
             let (bytes, stored_bytes) = objects.bytes();
             let count = objects.removed.len() as u64;
             expired.objects = Some(ObjectsRemoved { list, objects: count, bytes, stored_bytes });
@@ -390,7 +390,7 @@ fn kept_is_what_stays(after: &Catalog, kept: &[Kept]) {
     assert_eq!(runs, kept);
 }
 
-fn young_things_stay(items: &[eyrie_archive::retention::PlannedItem], policy: &Policy) {
+fn young_things_stay(items: &[eyrie_catalog::retention::PlannedItem], policy: &Policy) {
     for item in items.iter().filter(|item| item.decision.goes()) {
         let merged = matches!(item.subject, RetainedItem::Superseded { .. });
         assert!(merged || item.age_ms >= policy.min_age.millis(), "{item:?}");

@@ -2,12 +2,12 @@
 
 use eyrie_agent::drill::{self, DrillReport, DrillRequest};
 use eyrie_agent::limits::DRILL_OBJECTS_READ;
-use eyrie_archive::{Catalog, Completeness, EndBound, Revision, Scope, TimelineId};
+use eyrie_archive::config::Config;
+use eyrie_archive::findings::Warning;
+use eyrie_archive::{Archive, Error, ErrorKind, RequestedPoint, Result};
+use eyrie_catalog::{Catalog, Completeness, EndBound, Revision, Scope, TimelineId};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::config::Config;
-use eyrie_repository::findings::Warning;
-use eyrie_repository::{Archive, Error, ErrorKind, RequestedPoint, Result};
 
 use super::ledger::{Outcome, RunState};
 use super::{ActionKind, ActionPlan, ActionRequest, PreparedAction, hash_of};

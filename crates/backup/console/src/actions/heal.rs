@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use eyrie_agent::Job;
+use eyrie_archive::Result;
+use eyrie_archive::wording::plural;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::Result;
-use eyrie_repository::wording::plural;
 use eyrie_restore::heal::{self, HealRequest};
 use eyrie_text::command;
 
@@ -78,8 +78,8 @@ fn shorten(mut lines: Vec<String>) -> Vec<String> {
 mod tests {
     use std::path::Path;
 
+    use eyrie_archive::config::Config;
     use eyrie_object_storage::bucket::SecretSource;
-    use eyrie_repository::config::Config;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use eyrie_archive::Sha256;
+use eyrie_catalog::Sha256;
 use eyrie_object_storage::progress::Event;
 use eyrie_text::safe_text;
 use serde::{Deserialize, Serialize};

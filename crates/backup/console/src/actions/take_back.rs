@@ -1,9 +1,9 @@
 //! The action that restores one collection into the running Milvus.
 
-use eyrie_archive::TimelineId;
+use eyrie_archive::{Archive, Result};
+use eyrie_catalog::TimelineId;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::{Archive, Result};
 use eyrie_restore::collection::{
     self, CollectionPlan, CollectionReport, CollectionRequest, PlannedCollection, RestorePoint, Selection, TargetAction,
 };

@@ -1,9 +1,9 @@
 //! The action that takes back the deletes and overwrites of a period.
 
-use eyrie_archive::UnixMillis;
+use eyrie_archive::{Archive, Result};
+use eyrie_catalog::UnixMillis;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::{Archive, Result};
 use eyrie_restore::collection::undo::{self, UndoPlan, UndoRequest};
 use eyrie_restore::render::{Operation, Renderer};
 

@@ -3,8 +3,8 @@
 use axum::extract::Path;
 use axum::http::StatusCode;
 use eyrie_agent::Job;
-use eyrie_archive::{PointInTime, Revision};
-use eyrie_repository::archive::typed_time::{parse_end, parse_start};
+use eyrie_archive::archive::typed_time::{parse_end, parse_start};
+use eyrie_catalog::{PointInTime, Revision};
 use eyrie_restore::collection::RestorePoint;
 use serde_json::json;
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use axum::extract::Path;
 use axum::http::StatusCode;
 use eyrie_agent::{AgentHandle, Job, describe_schedule};
+use eyrie_archive::config::Config;
 use eyrie_basics::UnixMillis;
-use eyrie_repository::config::Config;
 use serde_json::json;
 
 use super::{Call, Json, Problem, RouteResult};

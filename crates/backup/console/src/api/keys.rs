@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use eyrie_archive::archive::point_in_time::{parse_at, parse_until};
 use eyrie_basics::hex;
-use eyrie_milvus::readable::{Format, Readable};
-use eyrie_repository::archive::point_in_time::{parse_at, parse_until};
+use eyrie_milvus_formats::readable::{Format, Readable};
 use eyrie_restore::history::{EntryContent, History, HistoryEntry, HistoryQuery, KeySelection};
 use eyrie_text::printable;
 use serde_json::{Value, json};

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use eyrie_milvus::history::{CollectionSummary, SegmentSummary};
+use eyrie_milvus_formats::history::{CollectionSummary, SegmentSummary};
 use eyrie_text::printable;
 use serde_json::{Value, json};
 

@@ -1,12 +1,12 @@
 //! The timeline: its chart, its events, and one point of it.
 
 use eyrie_agent::alarms::unflushed_collections;
-use eyrie_archive::rows::RowVerdict;
-use eyrie_archive::{EndBound, MissingData, PointInTime, RecoveryPoint, Scope, Timeline, Verdict};
+use eyrie_archive::archive::point_in_time::format_at;
+use eyrie_archive::{Point, RequestedPoint};
 use eyrie_basics::UnixMillis;
-use eyrie_milvus::history::Deployments;
-use eyrie_repository::archive::point_in_time::format_at;
-use eyrie_repository::{Point, RequestedPoint};
+use eyrie_catalog::rows::RowVerdict;
+use eyrie_catalog::{EndBound, MissingData, PointInTime, RecoveryPoint, Scope, Timeline, Verdict};
+use eyrie_milvus_formats::history::Deployments;
 use eyrie_restore::history::Difference;
 use serde::Serialize;
 use serde_json::{Value, json};

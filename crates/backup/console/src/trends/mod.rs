@@ -4,8 +4,8 @@ mod history;
 
 use std::path::PathBuf;
 
+use eyrie_archive::archive::state_file;
 use eyrie_basics::UnixMillis;
-use eyrie_repository::archive::state_file;
 use parking_lot::Mutex;
 
 use self::history::Figures;

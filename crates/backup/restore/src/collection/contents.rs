@@ -5,20 +5,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eyrie_archive::Entry;
-use eyrie_milvus::logical::bm25::TermField;
-use eyrie_milvus::logical::folders::{collection_of_file, name_in_folder};
-use eyrie_milvus::logical::is_load_wanted;
-use eyrie_milvus::logical::meta::SegmentBackup;
-use eyrie_milvus::logical::stored_segments::{Removed, log_names, remove_incomplete};
-use eyrie_milvus::{ObjectName, ObjectRoot};
+use eyrie_archive::archive::cut_files::SuspectFiles;
+use eyrie_catalog::Entry;
+use eyrie_milvus_formats::logical::bm25::TermField;
+use eyrie_milvus_formats::logical::folders::{collection_of_file, name_in_folder};
+use eyrie_milvus_formats::logical::is_load_wanted;
+use eyrie_milvus_formats::logical::meta::SegmentBackup;
+use eyrie_milvus_formats::logical::stored_segments::{Removed, log_names, remove_incomplete};
+use eyrie_milvus_formats::{ObjectName, ObjectRoot};
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::archive::cut_files::SuspectFiles;
 
-use eyrie_repository::archive::index::Reading;
-use eyrie_repository::findings::{CollectionWarning, Remedy};
-use eyrie_repository::wording::plural;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_archive::archive::index::Reading;
+use eyrie_archive::findings::{CollectionWarning, Remedy};
+use eyrie_archive::wording::plural;
+use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use futures::{StreamExt, TryStreamExt};
 
 use super::copy::Binlog;
@@ -230,7 +230,7 @@ impl Contents {
     /// Whether any of its rows are encrypted in the archive.
     pub(super) fn is_encrypted(&self) -> bool {
         self.at_point.unflushed.as_ref().is_some_and(|unflushed| unflushed.is_encrypted)
-            || self.entries().any(|entry| eyrie_archive::names::Encoding::of(&entry.stored.path).age)
+            || self.entries().any(|entry| eyrie_catalog::names::Encoding::of(&entry.stored.path).age)
     }
 
     /// Whether the restore has to compute a BM25 field of some of its rows.

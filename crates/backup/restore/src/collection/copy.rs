@@ -4,13 +4,13 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use eyrie_archive::{Entry, FileHash};
+use eyrie_archive::archive::download::is_damage;
+use eyrie_archive::archive::relocation::CurrentIndex;
+use eyrie_archive::findings::Remedy;
+use eyrie_archive::{Error, ErrorKind, HeldFiles, Result};
+use eyrie_catalog::{Entry, FileHash};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::archive::download::is_damage;
-use eyrie_repository::archive::relocation::CurrentIndex;
-use eyrie_repository::findings::Remedy;
-use eyrie_repository::{Error, ErrorKind, HeldFiles, Result};
 use futures::{StreamExt, TryStreamExt};
 
 use super::temporary_log::TemporaryLog;

@@ -5,14 +5,14 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_archive::{PointInTime, Revision, Timeline, TimelineId, UnixMillis};
-use eyrie_milvus::history::{Action, MilvusEvent, Subject};
-use eyrie_milvus::ids::CollectionId;
-use eyrie_milvus::logical::CollectionName;
-use eyrie_milvus::wal::is_collection;
-use eyrie_milvus_backup::restore::staged::StagedCollection;
+use eyrie_catalog::{PointInTime, Revision, Timeline, TimelineId, UnixMillis};
+use eyrie_milvus_formats::history::{Action, MilvusEvent, Subject};
+use eyrie_milvus_formats::ids::CollectionId;
+use eyrie_milvus_formats::logical::CollectionName;
+use eyrie_milvus_formats::wal::is_collection;
+use eyrie_milvus_logical::restore::staged::StagedCollection;
 
-use eyrie_repository::Result;
+use eyrie_archive::Result;
 
 use super::point::{Reader, Wanted};
 use crate::history::{History, HistoryEntry, HistoryQuery};

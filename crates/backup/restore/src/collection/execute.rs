@@ -3,12 +3,12 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_milvus_backup as logical;
-use eyrie_milvus_backup::restore::staged::{StagedCollection, StagedOutcome, StagedRestore};
+use eyrie_archive::findings::Warning;
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_milvus_logical as logical;
+use eyrie_milvus_logical::restore::staged::{StagedCollection, StagedOutcome, StagedRestore};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::progress::{Event, Reporter};
-use eyrie_repository::findings::Warning;
-use eyrie_repository::{Error, ErrorKind, Result};
 use futures::StreamExt;
 
 use super::contents::Contents;

@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{HashKind, TimelineId};
-use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::logical::BackupName;
-use eyrie_milvus::logical::manifest::{FailedCollection, Object};
-use eyrie_milvus::logical::meta::BackupInfo;
-use eyrie_milvus_backup as logical;
-use eyrie_milvus_backup::archived::BackupWriter;
+use eyrie_archive::config::Config;
+use eyrie_archive::findings::{CollectionWarning, Warning};
+use eyrie_archive::{Archive, Error, ErrorKind, Result};
+use eyrie_catalog::{HashKind, TimelineId};
+use eyrie_milvus_formats::ids::HybridTs;
+use eyrie_milvus_formats::logical::BackupName;
+use eyrie_milvus_formats::logical::manifest::{FailedCollection, Object};
+use eyrie_milvus_formats::logical::meta::BackupInfo;
+use eyrie_milvus_logical as logical;
+use eyrie_milvus_logical::archived::BackupWriter;
 use eyrie_object_storage::bucket::BucketConfig;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::config::Config;
-use eyrie_repository::findings::{CollectionWarning, Warning};
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
 use eyrie_text::plural;
 use serde::Serialize;
 

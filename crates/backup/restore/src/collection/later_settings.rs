@@ -1,9 +1,9 @@
 //! What a collection that returns under its own name takes from a later time than its rows, so that applications notice
 //! nothing: who may use it, and how it is loaded.
 
-use eyrie_archive::{PointInTime, TimelineId};
-use eyrie_milvus::logical::is_load_wanted;
-use eyrie_repository::Result;
+use eyrie_archive::Result;
+use eyrie_catalog::{PointInTime, TimelineId};
+use eyrie_milvus_formats::logical::is_load_wanted;
 
 use super::drops::FoundDrop;
 use super::metadata::{CollectionAtPoint, Instance};

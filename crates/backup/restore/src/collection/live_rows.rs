@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::PointInTime;
-use eyrie_milvus::binlog::Values;
-use eyrie_milvus::ids::{CollectionId, HybridTs};
-use eyrie_milvus::logical::meta::SegmentBackup;
-use eyrie_milvus::logical::{Deletes, Grouping, RowCount, layout};
-use eyrie_milvus::salvage::schema::TIME_FIELD;
+use eyrie_archive::archive::rows::{last_of, millis_of};
+use eyrie_archive::findings::{ChangeOutcome, ChangeWarning, Warning};
+use eyrie_archive::{Archive, Result};
+use eyrie_catalog::PointInTime;
+use eyrie_milvus_formats::binlog::Values;
+use eyrie_milvus_formats::ids::{CollectionId, HybridTs};
+use eyrie_milvus_formats::logical::meta::SegmentBackup;
+use eyrie_milvus_formats::logical::{Deletes, Grouping, RowCount, layout};
+use eyrie_milvus_formats::salvage::schema::TIME_FIELD;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::archive::rows::{last_of, millis_of};
-use eyrie_repository::findings::{ChangeOutcome, ChangeWarning, Warning};
-use eyrie_repository::{Archive, Result};
 use futures::{StreamExt, TryStreamExt};
 
 use super::ReplayedWrites;

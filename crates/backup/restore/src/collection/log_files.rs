@@ -5,13 +5,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use eyrie_archive::Entry;
-use eyrie_milvus::binlog::{Chunk, Column, Log, Parquet, Values};
-use eyrie_milvus::logical::meta::SegmentBackup;
-use eyrie_milvus::long_texts::{LongText, LongTextFile, TextColumn};
-use eyrie_milvus::undo::RowLayout;
-use eyrie_repository::archive::relocation::CurrentIndex;
-use eyrie_repository::{Error, ErrorKind, HeldFiles, Result};
+use eyrie_archive::archive::relocation::CurrentIndex;
+use eyrie_archive::{Error, ErrorKind, HeldFiles, Result};
+use eyrie_catalog::Entry;
+use eyrie_milvus_formats::binlog::{Chunk, Column, Log, Parquet, Values};
+use eyrie_milvus_formats::logical::meta::SegmentBackup;
+use eyrie_milvus_formats::long_texts::{LongText, LongTextFile, TextColumn};
+use eyrie_milvus_formats::undo::RowLayout;
 use futures::TryStreamExt;
 
 use super::copy::Binlog;
@@ -100,7 +100,7 @@ impl LogFile {
         store: &Arc<TemporaryFile>,
     ) -> Result<()> {
         let unreadable =
-            |cause: eyrie_milvus::Error| invalid(format!("{name} cannot be read: {cause}")).caused_by(cause);
+            |cause: eyrie_milvus_formats::Error| invalid(format!("{name} cannot be read: {cause}")).caused_by(cause);
         let footer = LongTextFile::read(file).map_err(unreadable)?;
         for chunk in footer.chunks_with(rows).map_err(unreadable)? {
             let texts = footer.decode_in(chunk, file).map_err(unreadable)?;
@@ -238,6 +238,6 @@ pub(super) fn invalid(cause: impl Into<String>) -> Error {
     Error::new(ErrorKind::NotRestorable, cause)
 }
 
-pub(super) fn undecodable(error: eyrie_milvus::Error) -> Error {
+pub(super) fn undecodable(error: eyrie_milvus_formats::Error) -> Error {
     invalid(error.to_string()).caused_by(error)
 }

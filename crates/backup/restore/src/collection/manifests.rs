@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use eyrie_archive::Entry;
-use eyrie_milvus::logical::folders::{apply_manifests, find_conversion_obstacle, name_in_folder};
-use eyrie_milvus::logical::stored_segments::Removed;
-use eyrie_milvus::logical::{CollectionName, layout};
-use eyrie_milvus::long_texts::LongTextFile;
+use eyrie_archive::archive::download::is_damage;
+use eyrie_archive::limits::DOCUMENT_BYTES_MAX;
+use eyrie_archive::{Archive, Error, ErrorKind, HeldFiles, Result};
+use eyrie_catalog::Entry;
+use eyrie_milvus_formats::logical::folders::{apply_manifests, find_conversion_obstacle, name_in_folder};
+use eyrie_milvus_formats::logical::stored_segments::Removed;
+use eyrie_milvus_formats::logical::{CollectionName, layout};
+use eyrie_milvus_formats::long_texts::LongTextFile;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::archive::download::is_damage;
-use eyrie_repository::limits::DOCUMENT_BYTES_MAX;
-use eyrie_repository::{Archive, Error, ErrorKind, HeldFiles, Result};
 use eyrie_text::command_name;
 use futures::{StreamExt, TryStreamExt};
 
@@ -80,7 +80,7 @@ impl Contents {
         let archive = &self.at_point.hold(archive).await;
         let checks = futures::stream::iter(entries).map(|entry| async move {
             let file = download_log(archive, entry).await.map_err(advise_on_archive)?;
-            let refuse = |cause: eyrie_milvus::Error| {
+            let refuse = |cause: eyrie_milvus_formats::Error| {
                 refuse_rows(name, &format!("the long texts in {} cannot be read: {cause}", entry.source.as_str()))
             };
             let footer = LongTextFile::read(&file).map_err(refuse)?;

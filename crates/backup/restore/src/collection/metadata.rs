@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eyrie_archive::{Revision, TimelineId, UnixMillis};
-use eyrie_milvus::census::Census;
-use eyrie_milvus::ids::{CollectionId, HybridTs};
-use eyrie_milvus::{Catalog, Generation, Layout, ObjectName, ObjectRoot, References};
-use eyrie_milvus_backup::archived::{ArchivedCollection, StoredMetadata};
-use eyrie_repository::archive::archive_reader::KeySpace;
-use eyrie_repository::findings::Warning;
-use eyrie_repository::{Archive, Error, ErrorKind, HeldFiles, Result};
+use eyrie_archive::archive::archive_reader::KeySpace;
+use eyrie_archive::findings::Warning;
+use eyrie_archive::{Archive, Error, ErrorKind, HeldFiles, Result};
+use eyrie_catalog::{Revision, TimelineId, UnixMillis};
+use eyrie_milvus_formats::census::Census;
+use eyrie_milvus_formats::ids::{CollectionId, HybridTs};
+use eyrie_milvus_formats::{Catalog, Generation, Layout, ObjectName, ObjectRoot, References};
+use eyrie_milvus_logical::archived::{ArchivedCollection, StoredMetadata};
 
 use super::CollectionVerdict;
 use super::point::Wanted;

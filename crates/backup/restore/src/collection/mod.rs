@@ -48,8 +48,8 @@ mod unflushed;
 
 use std::path::PathBuf;
 
-use eyrie_archive::{PointInTime, Revision, TimelineId, UnixMillis};
-use eyrie_repository::findings::Warning;
+use eyrie_archive::findings::Warning;
+use eyrie_catalog::{PointInTime, Revision, TimelineId, UnixMillis};
 use serde::Serialize;
 
 pub use self::export::{ExportPlan, ExportRequest, PreparedExport, prepare_export};

@@ -3,18 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use eyrie_archive::{Catalog, PointInTime, RestoreRequest, Scope, TimelineId, UnixMillis};
-use eyrie_milvus::broadcast::BroadcastKind;
-use eyrie_milvus::ids::CollectionId;
-use eyrie_milvus::logical::CollectionName;
-use eyrie_milvus_backup::restore::staged::{RunningMilvus, StagedCollection};
+use eyrie_archive::archive::archive_reader::KeySpace;
+use eyrie_archive::archive::detour::Detour;
+use eyrie_archive::archive::running_backup::is_backup_running;
+use eyrie_archive::findings::{ChangeOutcome, ChangeWarning, CollectionWarning, Remedy, RowWarning, Warning};
+use eyrie_archive::wording::name_part;
+use eyrie_archive::{Archive, Error, ErrorKind, RequestedPoint, Result};
+use eyrie_catalog::{Catalog, PointInTime, RestoreRequest, Scope, TimelineId, UnixMillis};
+use eyrie_milvus_formats::broadcast::BroadcastKind;
+use eyrie_milvus_formats::ids::CollectionId;
+use eyrie_milvus_formats::logical::CollectionName;
+use eyrie_milvus_logical::restore::staged::{RunningMilvus, StagedCollection};
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::archive::archive_reader::KeySpace;
-use eyrie_repository::archive::detour::Detour;
-use eyrie_repository::archive::running_backup::is_backup_running;
-use eyrie_repository::findings::{ChangeOutcome, ChangeWarning, CollectionWarning, Remedy, RowWarning, Warning};
-use eyrie_repository::wording::name_part;
-use eyrie_repository::{Archive, Error, ErrorKind, RequestedPoint, Result};
 
 use super::copy::advise_on_archive;
 use super::drops::{Drops, FoundDrop};

@@ -3,14 +3,14 @@
 use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{PointInTime, UnixMillis};
-use eyrie_milvus::logical::CollectionName;
-use eyrie_milvus_backup::restore::staged::{RunningMilvus, StagedCollection, TargetState};
+use eyrie_archive::config::{Config, MilvusSection};
+use eyrie_archive::findings::{CollectionWarning, PartitionSwap, Remedy, Warning};
+use eyrie_archive::wording::plural;
+use eyrie_archive::{Archive, Error, ErrorKind, RequestedPoint, Result};
+use eyrie_catalog::{PointInTime, UnixMillis};
+use eyrie_milvus_formats::logical::CollectionName;
+use eyrie_milvus_logical::restore::staged::{RunningMilvus, StagedCollection, TargetState};
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::config::{Config, MilvusSection};
-use eyrie_repository::findings::{CollectionWarning, PartitionSwap, Remedy, Warning};
-use eyrie_repository::wording::plural;
-use eyrie_repository::{Archive, Error, ErrorKind, RequestedPoint, Result};
 
 use super::contents::Contents;
 use super::metadata::CollectionAtPoint;
@@ -135,7 +135,7 @@ pub(super) fn require_address(config: &Config) -> Result<&MilvusSection> {
     })
 }
 
-pub(super) fn refuse_connection(error: eyrie_milvus_backup::Error) -> Error {
+pub(super) fn refuse_connection(error: eyrie_milvus_logical::Error) -> Error {
     refusal(error)
         .advise("check that Milvus is running. Then check the address, user and TLS settings in the section `milvus`")
 }

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use eyrie_milvus::binlog::Values;
-use eyrie_milvus::ids::{FieldId, HybridTs};
-use eyrie_milvus::logical::meta::{CollectionBackup, SegmentBackup};
-use eyrie_milvus::logical::{Grouping, layout};
-use eyrie_milvus::salvage::schema::TIME_FIELD;
-use eyrie_milvus::salvage::{PrimaryKey, read_deletes};
-use eyrie_repository::{Error, HeldFiles, Result};
+use eyrie_archive::{Error, HeldFiles, Result};
+use eyrie_milvus_formats::binlog::Values;
+use eyrie_milvus_formats::ids::{FieldId, HybridTs};
+use eyrie_milvus_formats::logical::meta::{CollectionBackup, SegmentBackup};
+use eyrie_milvus_formats::logical::{Grouping, layout};
+use eyrie_milvus_formats::salvage::schema::TIME_FIELD;
+use eyrie_milvus_formats::salvage::{PrimaryKey, read_deletes};
 
 use super::copy::Binlog;
 use super::log_files::{LogFile, invalid, undecodable};

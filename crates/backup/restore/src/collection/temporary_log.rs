@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use eyrie_archive::Sha256;
-use eyrie_repository::archive::archive_reader::create_temporary;
-use eyrie_repository::{Error, Result};
+use eyrie_archive::archive::archive_reader::create_temporary;
+use eyrie_archive::{Error, Result};
+use eyrie_catalog::Sha256;
 
 /// A file that only grows. It has no name, so that a killed process leaves no rows behind; they are not encrypted in it.
 #[derive(Debug)]

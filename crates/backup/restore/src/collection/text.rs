@@ -4,11 +4,11 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
-use eyrie_archive::UnixMillis;
-use eyrie_milvus_backup as logical;
-use eyrie_repository::archive::point_in_time::{format_at, parse_at_or_label};
-use eyrie_repository::wording::{duration, plural};
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_archive::archive::point_in_time::{format_at, parse_at_or_label};
+use eyrie_archive::wording::{duration, plural};
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_catalog::UnixMillis;
+use eyrie_milvus_logical as logical;
 use eyrie_text::{byte_size, plural_range, printable};
 
 use super::{

@@ -5,18 +5,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use eyrie_archive::rows::RowGap;
-use eyrie_archive::{Catalog, PointInTime, StoredPath, UnixMillis};
-use eyrie_milvus::broadcast::BroadcastKind;
-use eyrie_milvus::ids::{CollectionId, HybridTs};
-use eyrie_milvus::logical::meta::{CollectionBackup, SegmentBackup};
-use eyrie_milvus::wal::{Body, LogMessage, LogPositions, NewLog, Replay, SegmentBuilder};
-use eyrie_milvus::{Key, Roots};
-use eyrie_repository::archive::archive_reader::KeySpace;
-use eyrie_repository::archive::rows::millis_of;
-use eyrie_repository::findings::{ChangeOutcome, ChangeWarning, CollectionWarning, Remedy, RowWarning, Warning};
-use eyrie_repository::limits::MILVUS_CLOCK_LEAD_MAX_MS;
-use eyrie_repository::{Error, ErrorKind, HeldFiles, Point, Result};
+use eyrie_archive::archive::archive_reader::KeySpace;
+use eyrie_archive::archive::rows::millis_of;
+use eyrie_archive::findings::{ChangeOutcome, ChangeWarning, CollectionWarning, Remedy, RowWarning, Warning};
+use eyrie_archive::limits::MILVUS_CLOCK_LEAD_MAX_MS;
+use eyrie_archive::{Error, ErrorKind, HeldFiles, Point, Result};
+use eyrie_catalog::rows::RowGap;
+use eyrie_catalog::{Catalog, PointInTime, StoredPath, UnixMillis};
+use eyrie_milvus_formats::broadcast::BroadcastKind;
+use eyrie_milvus_formats::ids::{CollectionId, HybridTs};
+use eyrie_milvus_formats::logical::meta::{CollectionBackup, SegmentBackup};
+use eyrie_milvus_formats::wal::{Body, LogMessage, LogPositions, NewLog, Replay, SegmentBuilder};
+use eyrie_milvus_formats::{Key, Roots};
 use eyrie_text::command;
 
 use super::ReplayedWrites;
@@ -150,7 +150,7 @@ impl Reader<'_> {
         });
 
         if !changes.is_empty() {
-            let milvus = eyrie_milvus::Catalog::read(&instance.layout.roots, instance.keys.iter());
+            let milvus = eyrie_milvus_formats::Catalog::read(&instance.layout.roots, instance.keys.iter());
             for (change, outcome) in changes {
                 for collection in collections.iter_mut().filter(|one| change.broadcast.collection == Some(id_of(one))) {
                     let has_later_writes = matches!(outcome, ChangeOutcome::LeftOut(_, 1..));

@@ -7,16 +7,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use eyrie_archive::{Entry, PointInTime, Revision, TimelineId};
-use eyrie_milvus::ids::SegmentPath;
-use eyrie_milvus::object::{is_written_again, may_change};
-use eyrie_milvus::rebuild::is_derived;
-use eyrie_milvus::{Key, ObjectClass, Roots, remedy};
-use eyrie_repository::archive::archive_reader::KeySpace;
-use eyrie_repository::archive::cut_files::is_cut_in_archive;
-use eyrie_repository::archive::download::is_damage;
-use eyrie_repository::source::Source;
-use eyrie_repository::{ErrorKind, Result};
+use eyrie_archive::archive::archive_reader::KeySpace;
+use eyrie_archive::archive::cut_files::is_cut_in_archive;
+use eyrie_archive::archive::download::is_damage;
+use eyrie_archive::source::Source;
+use eyrie_archive::{ErrorKind, Result};
+use eyrie_catalog::{Entry, PointInTime, Revision, TimelineId};
+use eyrie_milvus_formats::ids::SegmentPath;
+use eyrie_milvus_formats::object::{is_written_again, may_change};
+use eyrie_milvus_formats::rebuild::is_derived;
+use eyrie_milvus_formats::{Key, ObjectClass, Roots, remedy};
 
 use super::HealRequest;
 use crate::limits::PROOF_POINTS_MAX;

@@ -5,18 +5,18 @@ use std::fs::Permissions;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use eyrie_archive::Entry;
+use eyrie_archive::archive::download::is_damage;
+use eyrie_archive::config::Config;
+use eyrie_archive::milvus_bucket::MilvusBucket;
+use eyrie_archive::milvus_bucket::local_storage::Nesting;
+use eyrie_archive::milvus_bucket::own_names::REPLACED;
+use eyrie_archive::{Error, Result};
 use eyrie_basics::UnixMillis;
-use eyrie_milvus::ObjectRef;
+use eyrie_catalog::Entry;
+use eyrie_milvus_formats::ObjectRef;
 use eyrie_object_storage::bucket::{BucketUrl, CopyCheck};
 use eyrie_object_storage::owner::Owner;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::archive::download::is_damage;
-use eyrie_repository::config::Config;
-use eyrie_repository::milvus_bucket::MilvusBucket;
-use eyrie_repository::milvus_bucket::local_storage::Nesting;
-use eyrie_repository::milvus_bucket::own_names::REPLACED;
-use eyrie_repository::{Error, Result};
 use futures::{StreamExt, TryStreamExt};
 
 use super::HealRequest;

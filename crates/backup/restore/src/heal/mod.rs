@@ -18,14 +18,14 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use async_recursion::async_recursion as boxed;
+use eyrie_archive::config::Config;
+use eyrie_archive::milvus_bucket::MilvusBucket;
+use eyrie_archive::milvus_bucket::local_storage::{Nesting, configured_subfolder};
+use eyrie_archive::source::Source;
+use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_basics::UnixMillis;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::config::Config;
-use eyrie_repository::milvus_bucket::MilvusBucket;
-use eyrie_repository::milvus_bucket::local_storage::{Nesting, configured_subfolder};
-use eyrie_repository::source::Source;
-use eyrie_repository::{Error, ErrorKind, Result};
 
 use self::copies::{CopyFinder, FoundCopies, NoCopy};
 use self::keys::KeyChange;
@@ -42,11 +42,11 @@ pub struct HealRequest {
     pub collection: Option<String>,
     /// Also reads the files, and compares them with the archive's hashes.
     pub read_data: bool,
-    /// Accepts [`Remedy::RebuildIndex`](eyrie_milvus::remedy::Remedy::RebuildIndex). Milvus must be stopped.
+    /// Accepts [`Remedy::RebuildIndex`](eyrie_milvus_formats::remedy::Remedy::RebuildIndex). Milvus must be stopped.
     pub rebuild_indexes: bool,
-    /// Accepts [`Remedy::ForgetStatistics`](eyrie_milvus::remedy::Remedy::ForgetStatistics). Milvus must be stopped.
+    /// Accepts [`Remedy::ForgetStatistics`](eyrie_milvus_formats::remedy::Remedy::ForgetStatistics). Milvus must be stopped.
     pub forget_statistics: bool,
-    /// Accepts [`Remedy::GiveUpSegment`](eyrie_milvus::remedy::Remedy::GiveUpSegment) for these segments. Milvus must be stopped.
+    /// Accepts [`Remedy::GiveUpSegment`](eyrie_milvus_formats::remedy::Remedy::GiveUpSegment) for these segments. Milvus must be stopped.
     pub give_up_segments: Vec<i64>,
     /// Where the keys are saved before they change. Default: a new file in the state directory.
     pub undo_file: Option<PathBuf>,

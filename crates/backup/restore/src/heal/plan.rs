@@ -1,12 +1,12 @@
 //! The plan of a repair: which files are copied, and what is offered for the others. No I/O.
 
-use eyrie_milvus::ObjectClass;
-use eyrie_milvus::damage::advise_on_snapshots;
-use eyrie_milvus::instance::Instance;
-use eyrie_milvus::remedy;
-use eyrie_milvus::remedy::Remedy;
-use eyrie_repository::wording::plural;
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_archive::wording::plural;
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_milvus_formats::ObjectClass;
+use eyrie_milvus_formats::damage::advise_on_snapshots;
+use eyrie_milvus_formats::instance::Instance;
+use eyrie_milvus_formats::remedy;
+use eyrie_milvus_formats::remedy::Remedy;
 use eyrie_text::byte_size;
 use serde::Serialize;
 

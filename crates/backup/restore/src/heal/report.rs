@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use eyrie_repository::wording::plural;
+use eyrie_archive::wording::plural;
 use eyrie_text::byte_size;
 use serde::Serialize;
 

@@ -5,16 +5,16 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{Revision, Sha256};
+use eyrie_archive::archive::archive_reader::KeySpace;
+use eyrie_archive::archive::pin::state_folder;
+use eyrie_archive::config::Config;
+use eyrie_archive::source::Source;
+use eyrie_archive::wording::plural;
+use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_basics::UnixMillis;
+use eyrie_catalog::{Revision, Sha256};
 use eyrie_disk::atomic;
-use eyrie_milvus::Key;
-use eyrie_repository::archive::archive_reader::KeySpace;
-use eyrie_repository::archive::pin::state_folder;
-use eyrie_repository::config::Config;
-use eyrie_repository::source::Source;
-use eyrie_repository::wording::plural;
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_milvus_formats::Key;
 use eyrie_text::{advice, command};
 use serde::{Deserialize, Serialize};
 

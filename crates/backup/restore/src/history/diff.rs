@@ -2,10 +2,10 @@
 
 use std::fmt;
 
-use eyrie_milvus::history::{Deployments, MilvusEvent};
-use eyrie_milvus::{Layout, LossImpact, ObjectRoot, References, find_root};
+use eyrie_archive::archive::archive_reader::KeySpace;
+use eyrie_milvus_formats::history::{Deployments, MilvusEvent};
+use eyrie_milvus_formats::{Layout, LossImpact, ObjectRoot, References, find_root};
 use eyrie_paged::PagedMap;
-use eyrie_repository::archive::archive_reader::KeySpace;
 use eyrie_text::{byte_size, plural, printable};
 use serde::Serialize;
 

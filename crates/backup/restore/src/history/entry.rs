@@ -1,10 +1,10 @@
 //! One line of the history.
 
 use bytes::Bytes;
-use eyrie_archive::catalog::Full;
-use eyrie_archive::{Cause, Revision, Timeline, TimelineId, UnixMillis};
-use eyrie_milvus::history::MilvusEvent;
-use eyrie_milvus::readable::{Format, Readable};
+use eyrie_catalog::catalog::Full;
+use eyrie_catalog::{Cause, Revision, Timeline, TimelineId, UnixMillis};
+use eyrie_milvus_formats::history::MilvusEvent;
+use eyrie_milvus_formats::readable::{Format, Readable};
 use eyrie_text::printable;
 use serde::{Serialize, Serializer};
 

@@ -18,15 +18,15 @@ use std::collections::BTreeSet;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
-use eyrie_archive::catalog::Full;
-use eyrie_archive::record::Segment;
-use eyrie_archive::{Catalog, Revision, Timeline, UnixMillis};
-use eyrie_milvus::history::{Action, Deployments, MilvusEvent, Subject};
-use eyrie_milvus::ids::CollectionId;
-use eyrie_repository::archive::download;
-use eyrie_repository::change::{Event, RevisionChanges};
-use eyrie_repository::without_milvus::WithoutMilvus;
-use eyrie_repository::{Archive, Result};
+use eyrie_archive::archive::download;
+use eyrie_archive::change::{Event, RevisionChanges};
+use eyrie_archive::without_milvus::WithoutMilvus;
+use eyrie_archive::{Archive, Result};
+use eyrie_catalog::catalog::Full;
+use eyrie_catalog::record::Segment;
+use eyrie_catalog::{Catalog, Revision, Timeline, UnixMillis};
+use eyrie_milvus_formats::history::{Action, Deployments, MilvusEvent, Subject};
+use eyrie_milvus_formats::ids::CollectionId;
 use futures::{StreamExt, TryStreamExt};
 
 pub use self::diff::{Difference, Differences, KeyDifferences, ObjectDifferences};
@@ -347,7 +347,8 @@ impl History {
     }
 
     fn is_of_selection(&mut self, event: &MilvusEvent) -> bool {
-        if self.query.root.as_ref().is_some_and(|root| eyrie_milvus::find_root([&*event.root], root).is_none()) {
+        if self.query.root.as_ref().is_some_and(|root| eyrie_milvus_formats::find_root([&*event.root], root).is_none())
+        {
             return false;
         }
         let Some(name) = &self.query.collection else { return true };

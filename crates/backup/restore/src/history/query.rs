@@ -4,9 +4,9 @@ use std::cmp::Ordering;
 use std::str::FromStr;
 
 use bytes::Bytes;
-use eyrie_archive::{Catalog, PointInTime, Revision, TimelineId, UnixMillis};
-use eyrie_milvus::history::{Action, Subject};
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_catalog::{Catalog, PointInTime, Revision, TimelineId, UnixMillis};
+use eyrie_milvus_formats::history::{Action, Subject};
 
 use super::Position;
 

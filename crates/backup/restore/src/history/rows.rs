@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_archive::rows::RowLogFile;
-use eyrie_archive::{StoredPath, Timeline, TimelineId, UnixMillis};
-use eyrie_milvus::history::Action;
-use eyrie_milvus::ids::CollectionId;
+use eyrie_archive::archive::rows::RowCount;
+use eyrie_archive::{Error, ErrorKind, HeldFiles, Result};
+use eyrie_catalog::rows::RowLogFile;
+use eyrie_catalog::{StoredPath, Timeline, TimelineId, UnixMillis};
+use eyrie_milvus_formats::history::Action;
+use eyrie_milvus_formats::ids::CollectionId;
 use eyrie_object_storage as storage;
-use eyrie_repository::archive::rows::RowCount;
-use eyrie_repository::{Error, ErrorKind, HeldFiles, Result};
 use futures::StreamExt;
 
 use crate::limits::HISTORY_HEADS_LEN_MAX;

@@ -1,17 +1,17 @@
 use std::time::Duration;
 
-use eyrie_archive::limits::CHECKPOINT_EVERY;
-use eyrie_archive::record::{self, FullTaken, Opened, RowFile, RowLogStart, RowMark, RowsCut, TailCut};
-use eyrie_archive::{Reading, RecordBody, Sha256, TimelineId, names};
+use eyrie_archive::config::Config;
+use eyrie_archive::limits::RECORDS_LISTED_MAX;
+use eyrie_catalog::limits::CHECKPOINT_EVERY;
+use eyrie_catalog::record::{self, FullTaken, Opened, RowFile, RowLogStart, RowMark, RowsCut, TailCut};
+use eyrie_catalog::{Reading, RecordBody, Sha256, TimelineId, names};
 use eyrie_disk::bbolt::Extent;
 use eyrie_disk::snapshot::{Export, Source};
-use eyrie_message_queue::Message;
-use eyrie_milvus::ids::HybridTs;
+use eyrie_milvus_formats::ids::HybridTs;
+use eyrie_milvus_queues::Message;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::testing::faults::FaultInjector;
-use eyrie_repository::config::Config;
-use eyrie_repository::limits::RECORDS_LISTED_MAX;
 use eyrie_state::record::POSITION_KEY_LEN;
 use eyrie_state::{LogIndex, TableFault, Term};
 use eyrie_unguarded::Unguarded;

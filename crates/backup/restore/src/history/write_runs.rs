@@ -1,8 +1,8 @@
 //! Finds the period of the largest delete or upsert of a history: a script writes in batches, over several seconds.
 
-use eyrie_archive::{TimelineId, UnixMillis};
-use eyrie_milvus::history::{Action, Subject};
-use eyrie_milvus::ids::CollectionId;
+use eyrie_catalog::{TimelineId, UnixMillis};
+use eyrie_milvus_formats::history::{Action, Subject};
+use eyrie_milvus_formats::ids::CollectionId;
 
 use super::{HistoryEntry, HistoryQuery};
 use crate::limits::DELETES_PAUSE_MAX_MS;

@@ -1,9 +1,9 @@
 //! Asks the running Milvus: whether it works, whether it accepts the login, and with which settings it has started.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_milvus_backup::client::search::connect_ready;
-use eyrie_platform::settings::{MilvusSettings, RunningSettings, read_settings};
-use eyrie_repository::config::MilvusSection;
+use eyrie_archive::config::MilvusSection;
+use eyrie_deployment::settings::{MilvusSettings, RunningSettings, read_settings};
+use eyrie_milvus_logical::client::search::connect_ready;
 use reqwest::StatusCode;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
@@ -65,7 +65,7 @@ impl RunningMilvus<'_> {
         }
         match timeout(MILVUS_PROBE_LIMIT * 2, connect_ready(&settings)).await {
             Ok(Ok(_)) => ApiState::Ready,
-            Ok(Err(error)) if error.kind == eyrie_milvus_backup::ErrorKind::Denied => ApiState::Denied(error.what),
+            Ok(Err(error)) if error.kind == eyrie_milvus_logical::ErrorKind::Denied => ApiState::Denied(error.what),
             Ok(Err(error)) => ApiState::Failed(error.what),
             Err(_) => ApiState::Failed("no response".to_owned()),
         }
@@ -94,7 +94,7 @@ impl RunningMilvus<'_> {
 
     fn keep_if_own(&self, running: RunningSettings) -> Option<RunningSettings> {
         // the port for health checks may be that of another Milvus on the same host
-        let port = running.resolve(eyrie_platform::settings::Mode::Standalone)?.port;
+        let port = running.resolve(eyrie_deployment::settings::Mode::Standalone)?.port;
         let is_same = [self.0.host_and_port().map(|(_, port)| port), self.read_file().map(|file| file.port)]
             .contains(&Some(port));
         is_same.then_some(running)

@@ -1,13 +1,13 @@
 //! What an archive knows of Milvus's files.
 
-use eyrie_archive::{Catalog, Entry, Index, Revision, TimelineId};
-use eyrie_milvus::damage::{DamagedFile, Fault, has_header};
-use eyrie_milvus::object::is_written_again;
+use eyrie_archive::archive::cut_files::SuspectFiles;
+use eyrie_archive::archive::relocation::CurrentIndex;
+use eyrie_archive::config::Config;
+use eyrie_archive::{Archive, ErrorKind, HeldFiles, Result};
+use eyrie_catalog::{Catalog, Entry, Index, Revision, TimelineId};
+use eyrie_milvus_formats::damage::{DamagedFile, Fault, has_header};
+use eyrie_milvus_formats::object::is_written_again;
 use eyrie_object_storage::crypto::Identities;
-use eyrie_repository::archive::cut_files::SuspectFiles;
-use eyrie_repository::archive::relocation::CurrentIndex;
-use eyrie_repository::config::Config;
-use eyrie_repository::{Archive, ErrorKind, HeldFiles, Result};
 use tokio::sync::OnceCell;
 
 /// The catalog and the object index of an archive.

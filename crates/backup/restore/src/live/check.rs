@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_milvus::damage::Sizes;
-use eyrie_milvus::instance::Instance;
-use eyrie_repository::Result;
-use eyrie_repository::archive::archive_reader::KeySpace;
-use eyrie_repository::milvus_bucket::MilvusBucket;
-use eyrie_repository::source::Source;
+use eyrie_archive::Result;
+use eyrie_archive::archive::archive_reader::KeySpace;
+use eyrie_archive::milvus_bucket::MilvusBucket;
+use eyrie_archive::source::Source;
+use eyrie_milvus_formats::damage::Sizes;
+use eyrie_milvus_formats::instance::Instance;
 use futures::{StreamExt, TryStreamExt};
 
 use super::archived::ArchivedFiles;

@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
-use eyrie_milvus::damage::{DamagedCollection, DamagedFile, Fault};
-use eyrie_milvus::instance::Instance;
-use eyrie_milvus::local_storage::{LocalLayout, MIGRATION_LOCK, is_nesting, may_be_nested, strip_subfolder};
-use eyrie_repository::Result;
-use eyrie_repository::milvus_bucket::MilvusBucket;
-use eyrie_repository::milvus_bucket::elsewhere::INSERT_LOGS;
-use eyrie_repository::milvus_bucket::local_storage::Nesting;
+use eyrie_archive::Result;
+use eyrie_archive::milvus_bucket::MilvusBucket;
+use eyrie_archive::milvus_bucket::elsewhere::INSERT_LOGS;
+use eyrie_archive::milvus_bucket::local_storage::Nesting;
+use eyrie_milvus_formats::damage::{DamagedCollection, DamagedFile, Fault};
+use eyrie_milvus_formats::instance::Instance;
+use eyrie_milvus_formats::local_storage::{LocalLayout, MIGRATION_LOCK, is_nesting, may_be_nested, strip_subfolder};
 use eyrie_text::{command, printable};
 use futures::TryStreamExt;
 use serde::Serialize;

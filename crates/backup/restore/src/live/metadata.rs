@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use bytes::Bytes;
+use eyrie_archive::archive::archive_reader::KeySpace;
+use eyrie_archive::change::Event;
+use eyrie_archive::limits::DOCUMENT_BYTES_MAX;
+use eyrie_archive::milvus_bucket::MilvusBucket;
+use eyrie_archive::{Error, ErrorKind, Result, source};
 use eyrie_disk::snapshot::SnapshotFile;
-use eyrie_milvus::instance::Instance;
-use eyrie_milvus::{Layout, ObjectRef, find_root};
-use eyrie_repository::archive::archive_reader::KeySpace;
-use eyrie_repository::change::Event;
-use eyrie_repository::limits::DOCUMENT_BYTES_MAX;
-use eyrie_repository::milvus_bucket::MilvusBucket;
-use eyrie_repository::{Error, ErrorKind, Result, source};
+use eyrie_milvus_formats::instance::Instance;
+use eyrie_milvus_formats::{Layout, ObjectRef, find_root};
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 

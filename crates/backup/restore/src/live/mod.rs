@@ -20,13 +20,13 @@ mod usage;
 use std::path::Path;
 
 use async_recursion::async_recursion as boxed;
-pub use eyrie_milvus::damage::DamagedCollection;
-pub(crate) use eyrie_milvus::damage::{DamagedFile, DamagedSegment, Fault};
+use eyrie_archive::config::Config;
+use eyrie_archive::milvus_bucket::MilvusBucket;
+use eyrie_archive::source::Source;
+use eyrie_archive::{Error, ErrorKind, Result};
+pub use eyrie_milvus_formats::damage::DamagedCollection;
+pub(crate) use eyrie_milvus_formats::damage::{DamagedFile, DamagedSegment, Fault};
 use eyrie_object_storage::crypto::Identities;
-use eyrie_repository::config::Config;
-use eyrie_repository::milvus_bucket::MilvusBucket;
-use eyrie_repository::source::Source;
-use eyrie_repository::{Error, ErrorKind, Result};
 
 pub use self::api::{ApiState, RunningMilvus, SettingsReport};
 pub(crate) use self::archived::ArchivedFiles;

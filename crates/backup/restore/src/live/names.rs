@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{Catalog, PointInTime, Revision};
-use eyrie_milvus::census::Census;
-use eyrie_milvus::{Key, Roots};
-use eyrie_repository::config::Config;
-use eyrie_repository::source::Source;
-use eyrie_repository::{Archive, Result};
+use eyrie_archive::config::Config;
+use eyrie_archive::source::Source;
+use eyrie_archive::{Archive, Result};
+use eyrie_catalog::{Catalog, PointInTime, Revision};
+use eyrie_milvus_formats::census::Census;
+use eyrie_milvus_formats::{Key, Roots};
 use eyrie_text::printable;
 use serde_json::Value;
 
@@ -123,7 +123,7 @@ async fn read_archive(archive: &Archive, catalog: &Catalog, census: &mut Census)
 
 #[cfg(test)]
 mod tests {
-    use eyrie_archive::record::Collection;
+    use eyrie_catalog::record::Collection;
 
     use super::*;
 

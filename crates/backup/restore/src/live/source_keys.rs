@@ -1,12 +1,12 @@
 //! The keys that a check reads several times. They may be more than fit into memory.
 
 use bytes::Bytes;
-use eyrie_archive::Revision;
+use eyrie_archive::Result;
+use eyrie_archive::archive::archive_reader::KeySpace;
+use eyrie_archive::source::Source;
 use eyrie_basics::UnixMillis;
+use eyrie_catalog::Revision;
 use eyrie_paged::PagedMap;
-use eyrie_repository::Result;
-use eyrie_repository::archive::archive_reader::KeySpace;
-use eyrie_repository::source::Source;
 
 /// The keys of the source at one revision. Those that are no text are left out: they are not of a Milvus.
 #[derive(Debug)]

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eyrie_milvus::damage::{DamagedFile, Fault, Sizes};
-use eyrie_milvus::file_ends::FileEnd;
-use eyrie_milvus::instance::Instance;
-use eyrie_repository::Result;
-use eyrie_repository::archive::cut_files::examine_in_bucket;
-use eyrie_repository::archive::zeroed_logs::is_zeroed_log;
-use eyrie_repository::milvus_bucket::MilvusBucket;
+use eyrie_archive::Result;
+use eyrie_archive::archive::cut_files::examine_in_bucket;
+use eyrie_archive::archive::zeroed_logs::is_zeroed_log;
+use eyrie_archive::milvus_bucket::MilvusBucket;
+use eyrie_milvus_formats::damage::{DamagedFile, Fault, Sizes};
+use eyrie_milvus_formats::file_ends::FileEnd;
+use eyrie_milvus_formats::instance::Instance;
 use futures::{StreamExt, TryStreamExt};
 
 use super::ArchivedFiles;

@@ -3,14 +3,14 @@
 use std::time::SystemTime;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::Revision;
-use eyrie_milvus::consistency::Sum;
-use eyrie_milvus::instance::Instance;
-use eyrie_milvus::usage::{Usage, UsageCounter};
+use eyrie_archive::config::Config;
+use eyrie_archive::milvus_bucket::MilvusBucket;
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_catalog::Revision;
+use eyrie_milvus_formats::consistency::Sum;
+use eyrie_milvus_formats::instance::Instance;
+use eyrie_milvus_formats::usage::{Usage, UsageCounter};
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::config::Config;
-use eyrie_repository::milvus_bucket::MilvusBucket;
-use eyrie_repository::{Error, ErrorKind, Result};
 use futures::TryStreamExt;
 use serde::Serialize;
 

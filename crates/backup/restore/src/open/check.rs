@@ -6,12 +6,12 @@
 use std::path::Path;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{PointInTime, Sha256};
-use eyrie_milvus::ObjectRoot;
+use eyrie_archive::findings::Warning;
+use eyrie_archive::{Archive, Error, ErrorKind, RequestedPoint, Result, threads};
+use eyrie_catalog::{PointInTime, Sha256};
+use eyrie_milvus_formats::ObjectRoot;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::findings::Warning;
-use eyrie_repository::{Archive, Error, ErrorKind, RequestedPoint, Result, threads};
 use serde::Serialize;
 use tokio::sync::oneshot;
 

@@ -4,15 +4,15 @@ use std::fs::{File, TryLockError};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
-use eyrie_archive::index::{PieceDecoder, encode_sorted};
-use eyrie_archive::{Line, Revision, Sha256, TimelineId, UnixMillis};
+use eyrie_archive::limits::PACK_BLOCK_LEN;
+use eyrie_archive::scratch::Scratch;
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_catalog::index::{PieceDecoder, encode_sorted};
+use eyrie_catalog::{Line, Revision, Sha256, TimelineId, UnixMillis};
 use eyrie_disk::atomic;
-use eyrie_milvus::Description;
-use eyrie_milvus::QueueKind;
+use eyrie_milvus_formats::Description;
+use eyrie_milvus_formats::QueueKind;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
-use eyrie_repository::limits::PACK_BLOCK_LEN;
-use eyrie_repository::scratch::Scratch;
-use eyrie_repository::{Error, ErrorKind, Result};
 use serde::{Deserialize, Serialize};
 use sha2::Digest;
 

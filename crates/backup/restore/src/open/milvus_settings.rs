@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use eyrie_repository::Result;
+use eyrie_archive::Result;
 use eyrie_text::shell_word;
 use serde_json::{Value, json};
 

@@ -4,10 +4,10 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use async_recursion::async_recursion as boxed;
+use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_paged::PagedMap;
-use eyrie_repository::{Error, ErrorKind, Result};
 use eyrie_s3_endpoint::{LayeredBucket, PendingExport};
 use futures::{StreamExt, TryStreamExt};
 

@@ -5,11 +5,11 @@
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Instant;
 
-use eyrie_archive::{Entry, Revision, SourcePath, TimelineId};
+use eyrie_archive::archive::index::{Lookup, is_damage};
+use eyrie_archive::archive::relocation::CurrentIndex;
+use eyrie_archive::{Error, ErrorKind, HeldFiles, Result};
+use eyrie_catalog::{Entry, Revision, SourcePath, TimelineId};
 use eyrie_paged::PagedMap;
-use eyrie_repository::archive::index::{Lookup, is_damage};
-use eyrie_repository::archive::relocation::CurrentIndex;
-use eyrie_repository::{Error, ErrorKind, HeldFiles, Result};
 use eyrie_s3_endpoint::Selection;
 
 use super::directory::OpenedState;

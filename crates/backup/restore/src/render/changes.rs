@@ -1,7 +1,7 @@
 //! The words for changes of Milvus that a revision has in part, or not at all.
 
-use eyrie_milvus::broadcast::BroadcastKind;
-use eyrie_repository::findings::{ChangeOutcome, ChangeWarning};
+use eyrie_archive::findings::{ChangeOutcome, ChangeWarning};
+use eyrie_milvus_formats::broadcast::BroadcastKind;
 use eyrie_text::printable;
 
 use super::{Finding, Renderer};

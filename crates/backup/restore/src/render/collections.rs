@@ -1,9 +1,9 @@
 //! The words for warnings about a collection that is restored or exported by itself.
 
-use eyrie_archive::Revision;
-use eyrie_milvus::logical::CollectionName;
-use eyrie_repository::findings::CollectionWarning as Warning;
-use eyrie_repository::wording::{duration, name_part, plural};
+use eyrie_archive::findings::CollectionWarning as Warning;
+use eyrie_archive::wording::{duration, name_part, plural};
+use eyrie_catalog::Revision;
+use eyrie_milvus_formats::logical::CollectionName;
 use eyrie_text::{command_name, printable};
 
 use super::{CommandLine, Renderer};

@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use eyrie_archive::PointInTime;
-use eyrie_repository::RequestedPoint;
-use eyrie_repository::archive::point_in_time::format_at;
+use eyrie_archive::RequestedPoint;
+use eyrie_archive::archive::point_in_time::format_at;
+use eyrie_catalog::PointInTime;
 use eyrie_text::shell_word;
 
 /// A command `eyrie backup VERB FLAG…`. Formats in backticks, quoted for a shell.
@@ -104,7 +104,7 @@ impl fmt::Display for CommandLine {
 
 #[cfg(test)]
 mod tests {
-    use eyrie_archive::{Revision, TimelineId};
+    use eyrie_catalog::{Revision, TimelineId};
 
     use super::*;
 

@@ -1,8 +1,8 @@
 //! The words for what a restore leaves out.
 
-use eyrie_archive::UnixMillis;
-use eyrie_repository::findings::Loss;
-use eyrie_repository::wording::{duration, plural};
+use eyrie_archive::findings::Loss;
+use eyrie_archive::wording::{duration, plural};
+use eyrie_catalog::UnixMillis;
 
 use super::changes::name_change;
 use super::{Finding, KEEP_QUEUE_CONDITION, Renderer};

@@ -14,8 +14,8 @@ mod warnings;
 use std::fmt;
 use std::ops::{Deref, DerefMut};
 
-use eyrie_repository::Error;
-use eyrie_repository::findings::{FollowUp, Loss, Warning};
+use eyrie_archive::Error;
+use eyrie_archive::findings::{FollowUp, Loss, Warning};
 use eyrie_text::safe_text;
 use serde::{Serialize, Serializer};
 
@@ -173,10 +173,10 @@ pub(crate) fn write_list(f: &mut fmt::Formatter<'_>, title: &str, lines: &[Strin
 
 #[cfg(test)]
 mod tests {
-    use eyrie_archive::{PointInTime, Revision, TimelineId};
-    use eyrie_message_queue::QueueConfig;
-    use eyrie_repository::findings::{PartialRestore, Remedy};
-    use eyrie_repository::{ErrorKind, RequestedPoint};
+    use eyrie_archive::findings::{PartialRestore, Remedy};
+    use eyrie_archive::{ErrorKind, RequestedPoint};
+    use eyrie_catalog::{PointInTime, Revision, TimelineId};
+    use eyrie_milvus_queues::QueueConfig;
     use eyrie_test_support::{assert_says, phrase};
 
     use super::*;

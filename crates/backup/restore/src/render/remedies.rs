@@ -1,10 +1,10 @@
 //! The words and commands for remedies. A command is proposed only with flags that it has.
 
-use eyrie_archive::MissingData;
-use eyrie_message_queue::QueueConfig;
-use eyrie_repository::RequestedPoint;
-use eyrie_repository::findings::{ArchivedShare, FollowUp, PartialRestore, PartitionSwap, Remedy};
-use eyrie_repository::wording::quoted;
+use eyrie_archive::RequestedPoint;
+use eyrie_archive::findings::{ArchivedShare, FollowUp, PartialRestore, PartitionSwap, Remedy};
+use eyrie_archive::wording::quoted;
+use eyrie_catalog::MissingData;
+use eyrie_milvus_queues::QueueConfig;
 use eyrie_text::{command, command_name};
 
 use super::{CommandLine, Finding, Operation, Renderer};

@@ -1,8 +1,8 @@
 //! The words for warnings about the message queue and the replayed writes.
 
-use eyrie_message_queue::{Preparation, QueueConfig};
-use eyrie_repository::findings::{QueueWarning, RowWarning};
-use eyrie_repository::wording::{duration, plural};
+use eyrie_archive::findings::{QueueWarning, RowWarning};
+use eyrie_archive::wording::{duration, plural};
+use eyrie_milvus_queues::{Preparation, QueueConfig};
 use eyrie_text::command;
 
 use super::warnings::list_names;

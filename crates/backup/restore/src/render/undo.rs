@@ -1,6 +1,6 @@
 //! The commands that an undo proposes.
 
-use eyrie_archive::UnixMillis;
+use eyrie_catalog::UnixMillis;
 use eyrie_text::safe_text;
 
 use super::Renderer;

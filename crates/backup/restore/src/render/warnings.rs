@@ -1,11 +1,11 @@
 //! The words for warnings about the point in time and its objects.
 
-use eyrie_archive::catalog::Outage;
-use eyrie_archive::{Revision, SourceLoss, TimelineId, Verdict};
-use eyrie_milvus::local_storage;
-use eyrie_repository::RequestedPoint;
-use eyrie_repository::findings::{ObjectDoubt, UnknownObjects, Warning};
-use eyrie_repository::write_checks::warn_of_missing_writes;
+use eyrie_archive::RequestedPoint;
+use eyrie_archive::findings::{ObjectDoubt, UnknownObjects, Warning};
+use eyrie_archive::write_checks::warn_of_missing_writes;
+use eyrie_catalog::catalog::Outage;
+use eyrie_catalog::{Revision, SourceLoss, TimelineId, Verdict};
+use eyrie_milvus_formats::local_storage;
 use eyrie_text::{command, printable};
 
 use super::{Finding, Renderer};

@@ -4,13 +4,13 @@ use std::fmt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use eyrie_message_queue::QueueConfig;
+use eyrie_archive::Result;
+use eyrie_archive::archive::secrets::{AskSecret, apply_variables, list_secrets, with_endpoint};
+use eyrie_archive::archive::setup::{Setup, without_secrets, write_config};
+use eyrie_archive::config::Config;
+use eyrie_deployment::init::{AgentFiles, AgentFolder, Secrets};
+use eyrie_milvus_queues::QueueConfig;
 use eyrie_object_storage::bucket::{BucketConfig, SecretSource};
-use eyrie_platform::init::{AgentFiles, AgentFolder, Secrets};
-use eyrie_repository::Result;
-use eyrie_repository::archive::secrets::{AskSecret, apply_variables, list_secrets, with_endpoint};
-use eyrie_repository::archive::setup::{Setup, without_secrets, write_config};
-use eyrie_repository::config::Config;
 
 /// Asks a restore to install an agent.
 #[derive(Debug, Clone)]

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_text::byte_size;
 
 /// The magic numbers of ext4, XFS and tmpfs. Other file systems may compress, or grow on demand.

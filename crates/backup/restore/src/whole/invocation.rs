@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
-use eyrie_message_queue::QueueConfig;
+use eyrie_archive::config::Config;
+use eyrie_archive::findings::Warning;
+use eyrie_archive::source::SourceConfig;
+use eyrie_milvus_queues::QueueConfig;
 use eyrie_object_storage::bucket::BucketConfig;
-use eyrie_repository::config::Config;
-use eyrie_repository::findings::Warning;
-use eyrie_repository::source::SourceConfig;
 
 use super::AgentRequest;
 use crate::render::Renderer;

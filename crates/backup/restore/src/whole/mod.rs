@@ -31,7 +31,7 @@ mod targets;
 mod users;
 mod write_probe;
 
-pub use eyrie_milvus::{NamedRelease, ObjectRoot};
+pub use eyrie_milvus_formats::{NamedRelease, ObjectRoot};
 
 pub use self::agent::AgentRequest;
 pub(crate) use self::execute::{copy_object, replace_object};

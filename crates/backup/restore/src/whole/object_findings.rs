@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eyrie_milvus::Catalog;
-use eyrie_milvus::file_ends::parse_log_path;
-use eyrie_milvus::ids::SegmentPath;
-use eyrie_repository::findings::{IncompleteCollection, Loss, Warning};
+use eyrie_archive::findings::{IncompleteCollection, Loss, Warning};
+use eyrie_milvus_formats::Catalog;
+use eyrie_milvus_formats::file_ends::parse_log_path;
+use eyrie_milvus_formats::ids::SegmentPath;
 use eyrie_text::printable;
 use serde::{Deserialize, Serialize};
 

@@ -4,12 +4,12 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use eyrie_archive::archive::installation::{Account, Installation};
+use eyrie_archive::findings::Warning;
 use eyrie_disk::atomic;
-use eyrie_message_queue::QueueConfig;
+use eyrie_milvus_queues::QueueConfig;
 use eyrie_object_storage::bucket::BucketUrl;
 use eyrie_object_storage::owner::Owner;
-use eyrie_repository::archive::installation::{Account, Installation};
-use eyrie_repository::findings::Warning;
 use eyrie_text::shell_word;
 
 use super::plan::RestorePlan;

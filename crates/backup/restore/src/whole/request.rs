@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use eyrie_milvus::{Layout, NamedRelease, ObjectRoot, QueueKind, ReleaseFault};
+use eyrie_archive::RequestedPoint;
+use eyrie_milvus_formats::{Layout, NamedRelease, ObjectRoot, QueueKind, ReleaseFault};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_repository::RequestedPoint;
 
 use super::invocation::Invocation;
 use super::rows::{OldQueue, OldQueueUse, QueueTarget, ReplayKeys};

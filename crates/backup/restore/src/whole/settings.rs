@@ -2,18 +2,18 @@
 
 use std::path::{Path, PathBuf};
 
-use eyrie_archive::Sha256;
+use eyrie_archive::archive::secrets::with_endpoint;
+use eyrie_archive::archive::setup::{Setup, replace_lost_secrets, without_secrets, write_config};
+use eyrie_archive::config::Config;
+use eyrie_archive::{Error, Result};
+use eyrie_catalog::Sha256;
+use eyrie_deployment::settings::EffectiveSettings;
 use eyrie_disk::atomic;
 use eyrie_disk::datadir::DataDirFormat;
-use eyrie_message_queue::QueueConfig;
-use eyrie_milvus::{Description, Release, ReleaseFault};
+use eyrie_milvus_formats::{Description, Release, ReleaseFault};
+use eyrie_milvus_queues::QueueConfig;
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl, SecretSource};
 use eyrie_object_storage::owner::Owner;
-use eyrie_platform::settings::EffectiveSettings;
-use eyrie_repository::archive::secrets::with_endpoint;
-use eyrie_repository::archive::setup::{Setup, replace_lost_secrets, without_secrets, write_config};
-use eyrie_repository::config::Config;
-use eyrie_repository::{Error, Result};
 use serde::Serialize;
 
 use super::agent::PlannedAgent;

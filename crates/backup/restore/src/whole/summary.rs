@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 use std::ops::RangeInclusive;
 
-use eyrie_milvus::TransformReport;
-use eyrie_milvus::catalog::CollectionState;
-use eyrie_milvus::description::CollectionDescription;
-use eyrie_milvus::history::grouped;
-use eyrie_repository::findings::Loss;
+use eyrie_archive::findings::Loss;
+use eyrie_milvus_formats::TransformReport;
+use eyrie_milvus_formats::catalog::CollectionState;
+use eyrie_milvus_formats::description::CollectionDescription;
+use eyrie_milvus_formats::history::grouped;
 use eyrie_text::{ROW_RANGES_NOTE, byte_size, count_range, describe_lost_writes, plural, printable};
 use serde::Serialize;
 

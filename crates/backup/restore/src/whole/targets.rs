@@ -10,11 +10,11 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_disk::atomic;
 use eyrie_disk::datadir::{DataDir, DataDirFormat, Kind};
 use eyrie_disk::etcd::{self, EtcdDir};
 use eyrie_object_storage::ids;
-use eyrie_repository::{Error, ErrorKind, Result};
 use eyrie_state::{ClusterId, Member, MemberId};
 use serde::{Deserialize, Serialize};
 

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use eyrie_archive::{Revision, TimelineId};
-use eyrie_milvus::history::{Action, MilvusEvent, Subject};
+use eyrie_catalog::{Revision, TimelineId};
+use eyrie_milvus_formats::history::{Action, MilvusEvent, Subject};
 use eyrie_restore::history::HistoryEntry;
 use eyrie_text::{ArchiveFlags, command, shell_word};
 

@@ -8,13 +8,13 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
-use eyrie_archive::{PointInTime, Reading, TimelineId, UnixMillis};
+use eyrie_archive::archive::differs_from_pin;
+use eyrie_archive::archive::point_in_time::{parse_at_or_label, parse_until};
+use eyrie_archive::archive::typed_time::{local_time, localize_times};
+use eyrie_archive::wording::plural;
+use eyrie_archive::{Archive, Error, ErrorKind, Result};
+use eyrie_catalog::{PointInTime, Reading, TimelineId, UnixMillis};
 use eyrie_object_storage as storage;
-use eyrie_repository::archive::differs_from_pin;
-use eyrie_repository::archive::point_in_time::{parse_at_or_label, parse_until};
-use eyrie_repository::archive::typed_time::{local_time, localize_times};
-use eyrie_repository::wording::plural;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
 use eyrie_restore::collection::undo::{UnusualRequests, list_written_seconds};
 use eyrie_restore::history::{self, HistoryEntry, HistoryQuery, KeySelection, KindFilter, WriteRun, WriteRuns};
 use eyrie_restore::limits::FOLLOW_EVERY;
@@ -387,7 +387,7 @@ fn qualify_name(database: Option<&str>, collection: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use eyrie_milvus::ids::CollectionId;
+    use eyrie_milvus_formats::ids::CollectionId;
 
     use super::*;
 

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write;
 
-use eyrie_archive::UnixMillis;
-use eyrie_milvus::history::{Action, MilvusEvent, Subject, grouped};
-use eyrie_repository::archive::typed_time::local_time;
-use eyrie_repository::wording::plural;
+use eyrie_archive::archive::typed_time::local_time;
+use eyrie_archive::wording::plural;
+use eyrie_catalog::UnixMillis;
+use eyrie_milvus_formats::history::{Action, MilvusEvent, Subject, grouped};
 use eyrie_restore::history::{HistoryEntry, WriteRun};
 use eyrie_text::printable;
 
@@ -145,7 +145,7 @@ fn is_unusual(event: &MilvusEvent) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use eyrie_archive::{Revision, TimelineId};
+    use eyrie_catalog::{Revision, TimelineId};
     use eyrie_restore::history::{EntryContent, Position};
 
     use super::*;

@@ -2,10 +2,10 @@
 
 use std::io::IsTerminal;
 
-use eyrie_platform::Result;
-use eyrie_platform::init::config::Access;
-use eyrie_platform::init::{AgentFiles, Milvus};
-use eyrie_platform::settings::{Login, Secret};
+use eyrie_deployment::Result;
+use eyrie_deployment::init::config::Access;
+use eyrie_deployment::init::{AgentFiles, Milvus};
+use eyrie_deployment::settings::{Login, Secret};
 use x509_parser::extensions::GeneralName;
 use x509_parser::pem::parse_x509_pem;
 

@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
+use eyrie_deployment::init::config::Archive;
+use eyrie_deployment::init::{Secrets, parse_config};
+use eyrie_deployment::settings::{Bucket, BucketAccess, Storage};
+use eyrie_deployment::{Error, Result};
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl, Secret, SecretSource};
-use eyrie_platform::init::config::Archive;
-use eyrie_platform::init::{Secrets, parse_config};
-use eyrie_platform::settings::{Bucket, BucketAccess, Storage};
-use eyrie_platform::{Error, Result};
 
 use super::invalid;
 
@@ -111,7 +111,7 @@ fn archive_of(config: &str) -> Option<BucketConfig> {
 
 #[cfg(test)]
 mod tests {
-    use eyrie_platform::settings::{Layers, Mode};
+    use eyrie_deployment::settings::{Layers, Mode};
 
     use super::*;
 

@@ -4,14 +4,14 @@ use std::time::{Duration, Instant};
 
 use eyrie_agent::assessment::{SharedPlace, is_same_server};
 use eyrie_agent::{Followed, locate, send_test_notice};
+use eyrie_archive::archive::traces::find_use;
+use eyrie_archive::config::{Config, MilvusSection, QueueConfig};
+use eyrie_archive::source::Source;
+use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_capture::QueueRetention;
-use eyrie_milvus::Roots;
-use eyrie_milvus::census::Census;
+use eyrie_milvus_formats::Roots;
+use eyrie_milvus_formats::census::Census;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
-use eyrie_repository::archive::traces::find_use;
-use eyrie_repository::config::{Config, MilvusSection, QueueConfig};
-use eyrie_repository::source::Source;
-use eyrie_repository::{Error, ErrorKind, Result};
 use eyrie_restore::live::{ApiState, RunningMilvus};
 
 use super::inside::{CONNECTION_LIMIT, Checks, Findings};

@@ -6,15 +6,15 @@ use std::net::{Ipv4Addr, TcpStream};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use eyrie_archive::archive::archive_reader::{create_temporary, nameless};
+use eyrie_archive::config::Config;
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_deployment::Output;
+use eyrie_deployment::init::config::IDENTITY;
+use eyrie_deployment::init::{AgentFiles, Locations, Secrets, Site};
+use eyrie_deployment::recover::task::Rehearsed;
+use eyrie_deployment::settings::RunningSettings;
 use eyrie_object_storage::crypto::Identities;
-use eyrie_platform::Output;
-use eyrie_platform::init::config::IDENTITY;
-use eyrie_platform::init::{AgentFiles, Locations, Secrets, Site};
-use eyrie_platform::recover::task::Rehearsed;
-use eyrie_platform::settings::RunningSettings;
-use eyrie_repository::archive::archive_reader::{create_temporary, nameless};
-use eyrie_repository::config::Config;
-use eyrie_repository::{Error, ErrorKind, Result};
 use eyrie_restore::live::ApiState;
 use eyrie_text::command_name;
 use serde::de::DeserializeOwned;
@@ -114,19 +114,19 @@ pub(super) struct Findings {
 }
 
 /// Runs the checks in the running agent's container, or in a temporary one.
-pub(super) fn check(site: &dyn Site, files: &AgentFiles, checks: Checks) -> eyrie_platform::Result<Findings> {
+pub(super) fn check(site: &dyn Site, files: &AgentFiles, checks: Checks) -> eyrie_deployment::Result<Findings> {
     let (args, request) = (["backup", "init", "--inside=check"], request(site, files, checks));
     parse(&if checks.in_agent { site.eyrie().output(&args, &request)? } else { site.run_temporary(&args, &request)? })
 }
 
 /// The `/status` at the agent's address, with `has_queue`. It also has `has_for_init` and `expected_backup_id`, unless the
 /// installed release is too old for them.
-pub(super) fn status(site: &dyn Site, files: &AgentFiles) -> eyrie_platform::Result<Value> {
+pub(super) fn status(site: &dyn Site, files: &AgentFiles) -> eyrie_deployment::Result<Value> {
     parse(&site.eyrie().output(&["backup", "init", "--inside=status"], &request(site, files, Checks::default()))?)
 }
 
 /// Plans the recovery of a Milvus without containers.
-pub(super) fn rehearse(site: &dyn Site, files: &AgentFiles) -> eyrie_platform::Result<Rehearsed> {
+pub(super) fn rehearse(site: &dyn Site, files: &AgentFiles) -> eyrie_deployment::Result<Rehearsed> {
     parse(&site.eyrie().output(&["backup", "init", "--inside=rehearse"], &request(site, files, Checks::default()))?)
 }
 
@@ -135,7 +135,7 @@ fn request(site: &dyn Site, files: &AgentFiles, checks: Checks) -> Vec<u8> {
     serde_json::to_vec(&Request { config, folder: site.layout().secrets.clone(), secrets, checks }).unwrap_or_default()
 }
 
-fn parse<T: DeserializeOwned>(output: &Output) -> eyrie_platform::Result<T> {
+fn parse<T: DeserializeOwned>(output: &Output) -> eyrie_deployment::Result<T> {
     match output.stdout.lines().rev().find_map(|line| serde_json::from_str(line).ok()) {
         Some(Response::Done(value)) => Ok(value),
         Some(Response::Failed { what, next }) => Err(invalid(what, next)),

@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use eyrie_basics::UnixMillis;
+use eyrie_deployment::Result;
+use eyrie_deployment::init::config::{IDENTITY, Keys};
+use eyrie_deployment::init::{AgentFiles, parse_config};
 use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
-use eyrie_platform::Result;
-use eyrie_platform::init::config::{IDENTITY, Keys};
-use eyrie_platform::init::{AgentFiles, parse_config};
 use eyrie_text::command_name;
 
 use super::invalid;

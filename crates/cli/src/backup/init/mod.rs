@@ -18,14 +18,14 @@ mod workers;
 
 use std::path::{Path, PathBuf};
 
+use eyrie_deployment::compose::Compose;
+use eyrie_deployment::init::config::Archive;
+use eyrie_deployment::init::{Choices, ComposeSite, HostSite, KubernetesSite, Record, Site};
+use eyrie_deployment::kubernetes::{Installation, ReleaseName};
+use eyrie_deployment::limits::WORKERS_MAX;
+use eyrie_deployment::settings::Overrides;
+use eyrie_deployment::{Error, ErrorKind, Result};
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl};
-use eyrie_platform::compose::Compose;
-use eyrie_platform::init::config::Archive;
-use eyrie_platform::init::{Choices, ComposeSite, HostSite, KubernetesSite, Record, Site};
-use eyrie_platform::kubernetes::{Installation, ReleaseName};
-use eyrie_platform::limits::WORKERS_MAX;
-use eyrie_platform::settings::Overrides;
-use eyrie_platform::{Error, ErrorKind, Result};
 
 use self::access::AccessFlags;
 pub(super) use self::access::ask_hidden;

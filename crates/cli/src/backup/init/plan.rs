@@ -1,7 +1,7 @@
 //! Decides whether the agent is installed and started.
 
-use eyrie_platform::Result;
-use eyrie_platform::init::AgentState;
+use eyrie_deployment::Result;
+use eyrie_deployment::init::AgentState;
 
 use super::inside::Findings;
 use super::invalid;

@@ -1,9 +1,11 @@
 //! Decides which files the agent gets, and tests them before anything is installed.
 
-use eyrie_platform::Result;
-use eyrie_platform::init::config::{Access, Archive, Keys, agent_files};
-use eyrie_platform::init::{AgentFiles, AgentState, Edits, Locations, Milvus, Record, Site, carry_over, parse_config};
-use eyrie_platform::settings::{Overrides, RunningSettings};
+use eyrie_deployment::Result;
+use eyrie_deployment::init::config::{Access, Archive, Keys, agent_files};
+use eyrie_deployment::init::{
+    AgentFiles, AgentState, Edits, Locations, Milvus, Record, Site, carry_over, parse_config,
+};
+use eyrie_deployment::settings::{Overrides, RunningSettings};
 use eyrie_restore::live::ApiState;
 use eyrie_text::printable;
 

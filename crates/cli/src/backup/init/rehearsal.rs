@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use eyrie_platform::compose::ComposeSite;
-use eyrie_platform::init::config::IDENTITY;
-use eyrie_platform::kubernetes::{Kubectl, KubernetesSite};
-use eyrie_platform::recover::task::Rehearsed;
-use eyrie_platform::recover::{Choice, Options, Recovery, Site};
-use eyrie_platform::settings::Secret;
-use eyrie_platform::{Error, ErrorKind, Result};
+use eyrie_deployment::compose::ComposeSite;
+use eyrie_deployment::init::config::IDENTITY;
+use eyrie_deployment::kubernetes::{Kubectl, KubernetesSite};
+use eyrie_deployment::recover::task::Rehearsed;
+use eyrie_deployment::recover::{Choice, Options, Recovery, Site};
+use eyrie_deployment::settings::Secret;
+use eyrie_deployment::{Error, ErrorKind, Result};
 use eyrie_text::command_name;
 
 use super::prepare::Prepared;

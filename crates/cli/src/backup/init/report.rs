@@ -1,8 +1,8 @@
 //! What `init` tells the user.
 
-use eyrie_platform::init::config::{IDENTITY, first_policy};
-use eyrie_platform::init::{Milvus, parse_config};
-use eyrie_platform::settings::{Queue, Storage};
+use eyrie_deployment::init::config::{IDENTITY, first_policy};
+use eyrie_deployment::init::{Milvus, parse_config};
+use eyrie_deployment::settings::{Queue, Storage};
 use eyrie_restore::live::ApiState;
 use eyrie_text::{command, command_name, plural, printable};
 

@@ -1,10 +1,10 @@
 //! Names the parts of a Milvus that Eyrie knows only from their source, and has never run with, or knows to be faulty.
 
-use eyrie_milvus::local_storage::{STATISTICS_FAULT, STATISTICS_REMEDY};
-use eyrie_milvus::{Catalog, Key, ReleaseFault, Roots};
-use eyrie_repository::Result;
-use eyrie_repository::config::Config;
-use eyrie_repository::source::Source;
+use eyrie_archive::Result;
+use eyrie_archive::config::Config;
+use eyrie_archive::source::Source;
+use eyrie_milvus_formats::local_storage::{STATISTICS_FAULT, STATISTICS_REMEDY};
+use eyrie_milvus_formats::{Catalog, Key, ReleaseFault, Roots};
 use eyrie_text::{command, printable};
 
 /// The only release of its line that was run.

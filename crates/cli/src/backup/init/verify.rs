@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use eyrie_platform::init::config::IDENTITY;
-use eyrie_platform::init::{AgentFiles, AgentState, Site};
-use eyrie_platform::{Error, ErrorKind, Output, Result};
-use eyrie_repository::wording::duration;
+use eyrie_archive::wording::duration;
+use eyrie_deployment::init::config::IDENTITY;
+use eyrie_deployment::init::{AgentFiles, AgentState, Site};
+use eyrie_deployment::{Error, ErrorKind, Output, Result};
 use eyrie_text::{command, command_name};
 use serde_json::Value;
 

@@ -1,9 +1,9 @@
 //! `--workers`: copies the objects with several pods before the agent starts.
 
-use eyrie_platform::Result;
-use eyrie_platform::init::{AgentState, Site};
-use eyrie_platform::kubernetes::{Kubectl, KubernetesSite};
-use eyrie_platform::recover::Recovery;
+use eyrie_deployment::Result;
+use eyrie_deployment::init::{AgentState, Site};
+use eyrie_deployment::kubernetes::{Kubectl, KubernetesSite};
+use eyrie_deployment::recover::Recovery;
 use eyrie_text::{byte_size, plural};
 
 use super::rehearsal::{WAIT_LIMIT, latest};

@@ -6,10 +6,10 @@ mod session;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use eyrie_archive::{EndBound, PointInTime};
+use eyrie_archive::config::Config;
+use eyrie_archive::{Archive, Result};
+use eyrie_catalog::{EndBound, PointInTime};
 use eyrie_object_storage::bucket::{Bucket, BucketUrl, SecretSource};
-use eyrie_repository::config::Config;
-use eyrie_repository::{Archive, Result};
 use eyrie_restore::open::{Access, OpenRequest, Opened, OpenedDirectory, OpenedState, Promotion};
 use eyrie_restore::render::Operation;
 use eyrie_restore::whole::{InstanceSelection, Invocation};

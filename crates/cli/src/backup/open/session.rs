@@ -8,8 +8,8 @@ use eyrie_api::sites::Sites;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig};
 use eyrie_object_storage::progress::Reporter;
 
-use eyrie_repository::config::Config;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_archive::config::Config;
+use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_restore::limits::RESTORED_QUOTA;
 use eyrie_restore::open::{Addresses, MEMBER_NAME, OpenRequest, Opened, Promotion};
 use eyrie_restore::whole::ClusterTarget;

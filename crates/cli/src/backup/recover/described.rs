@@ -3,11 +3,11 @@
 use std::io::IsTerminal;
 
 use eyrie_agent::recovery;
+use eyrie_archive::archive::setup::Setup;
+use eyrie_archive::config::Config;
+use eyrie_archive::{Archive, Result};
 use eyrie_disk::datadir::DataDirFormat;
 use eyrie_object_storage::bucket::Secret;
-use eyrie_repository::archive::setup::Setup;
-use eyrie_repository::config::Config;
-use eyrie_repository::{Archive, Result};
 use eyrie_restore::render::Operation;
 use eyrie_restore::whole::{AgentRequest, ClusterTarget, Invocation};
 use eyrie_text::printable;

@@ -8,17 +8,17 @@ use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use eyrie_archive::{Period, PointInTime};
+use eyrie_archive::archive::point_in_time::parse_at_or_label;
 use eyrie_basics::UnixMillis;
+use eyrie_catalog::{Period, PointInTime};
+use eyrie_deployment::compose::{Compose, ComposeSite};
+use eyrie_deployment::kubernetes::{Installation, KubernetesSite, ReleaseName};
+use eyrie_deployment::limits::WORKERS_MAX;
+use eyrie_deployment::recover::task::StoreFormat;
+use eyrie_deployment::recover::{Choice, Journal, Options, Prepared, Recovery, Site};
+use eyrie_deployment::settings::Secret;
+use eyrie_deployment::{Error, ErrorKind, Result};
 use eyrie_object_storage::bucket::SecretSource;
-use eyrie_platform::compose::{Compose, ComposeSite};
-use eyrie_platform::kubernetes::{Installation, KubernetesSite, ReleaseName};
-use eyrie_platform::limits::WORKERS_MAX;
-use eyrie_platform::recover::task::StoreFormat;
-use eyrie_platform::recover::{Choice, Journal, Options, Prepared, Recovery, Site};
-use eyrie_platform::settings::Secret;
-use eyrie_platform::{Error, ErrorKind, Result};
-use eyrie_repository::archive::point_in_time::parse_at_or_label;
 use serde_json::json;
 
 use super::init::{KEY_FILE, find_project};

@@ -2,11 +2,11 @@
 //! what it has restored.
 
 use eyrie_agent::recovery::{self, NeededRestore, PlainRecovery};
-use eyrie_archive::{TimelineId, UnixMillis};
+use eyrie_archive::config::Config;
+use eyrie_archive::queue::apply_queue_switch;
+use eyrie_archive::{Archive, Result};
+use eyrie_catalog::{TimelineId, UnixMillis};
 use eyrie_object_storage::progress::{Event, Reporter};
-use eyrie_repository::config::Config;
-use eyrie_repository::queue::apply_queue_switch;
-use eyrie_repository::{Archive, Result};
 use eyrie_restore::whole::RestorePlan;
 use eyrie_text::command;
 use serde_json::json;
@@ -143,7 +143,7 @@ impl Recover {
             Ok(healed) => healed,
             Err(error) => return Ok(crate::backup::print_error(self.output, &error, FAILED)),
         };
-        let next = match eyrie_milvus::damage::advise_on_snapshots(report.after.files()) {
+        let next = match eyrie_milvus_formats::damage::advise_on_snapshots(report.after.files()) {
             _ if report.healed => "1. Restart Milvus, so that it loads the files again.".into(),
             Some(advice) => {
                 format!(

@@ -1,11 +1,11 @@
 //! `recover-worker`: executes one task of `recover` or of `init --workers`, in a container like the agent's.
 
 use eyrie_agent::recovery::{Worker, to_failure};
+use eyrie_archive::Result;
+use eyrie_deployment::limits::WORKER_START_LIMIT;
+use eyrie_deployment::recover::task::{Member, Order, PROTOCOL, RECEIVED, Reply, StoreFormat};
 use eyrie_disk::datadir::DataDirFormat;
 use eyrie_object_storage::crypto::Identities;
-use eyrie_platform::limits::WORKER_START_LIMIT;
-use eyrie_platform::recover::task::{Member, Order, PROTOCOL, RECEIVED, Reply, StoreFormat};
-use eyrie_repository::Result;
 use eyrie_restore::whole::{ClusterTarget, MemberTarget};
 use eyrie_text::command_name;
 

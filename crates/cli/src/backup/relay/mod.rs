@@ -6,9 +6,9 @@ mod plan;
 use std::ffi::OsString;
 use std::path::Path;
 
-use eyrie_platform::compose::Compose;
-use eyrie_platform::kubernetes::{CommandPod, Installation};
-use eyrie_platform::{Error, ErrorKind, Result};
+use eyrie_deployment::compose::Compose;
+use eyrie_deployment::kubernetes::{CommandPod, Installation};
+use eyrie_deployment::{Error, ErrorKind, Result};
 
 use self::plan::RelayedCommand;
 pub(super) use self::plan::{add_flags, find_verb};

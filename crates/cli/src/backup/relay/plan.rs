@@ -4,8 +4,8 @@ use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 
 use clap::{Arg, Command, value_parser};
-use eyrie_platform::kubernetes::{Installation, ReleaseName};
-use eyrie_platform::{AGENT_CONFIG, Error, ErrorKind, Needs, Result};
+use eyrie_deployment::kubernetes::{Installation, ReleaseName};
+use eyrie_deployment::{AGENT_CONFIG, Error, ErrorKind, Needs, Result};
 use eyrie_text::command_name;
 
 use crate::backup::init::KEY_FILE;

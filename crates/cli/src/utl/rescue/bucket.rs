@@ -1,13 +1,13 @@
 //! `--bucket`: checks that Milvus's bucket has the files that the recovered keys name.
 
-use eyrie_archive::Revision;
+use eyrie_archive::archive::archive_reader::KeySpace;
+use eyrie_archive::config::MilvusSection;
+use eyrie_archive::milvus_bucket::MilvusBucket;
+use eyrie_catalog::Revision;
 use eyrie_ctl::cli::Parsed;
 use eyrie_ctl::exit::Failure;
 use eyrie_disk::rescue::Rescue;
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl};
-use eyrie_repository::archive::archive_reader::KeySpace;
-use eyrie_repository::config::MilvusSection;
-use eyrie_repository::milvus_bucket::MilvusBucket;
 use eyrie_restore::live::{self, BucketReport, BucketVerdict};
 use serde::Serialize;
 

@@ -1,6 +1,6 @@
 //! Content hashes.
 
-use eyrie_archive::HashKind;
+use eyrie_catalog::HashKind;
 use ring::digest::{Context, SHA256};
 
 use super::blocks::{BlockHasher, TreeHasher};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
-use eyrie_archive::index::Blocks;
+use eyrie_catalog::index::Blocks;
 use futures::{Stream, StreamExt, TryStreamExt};
 
 use super::Bucket;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use eyrie_milvus::logical::meta::{ALL_PARTITIONS, BackupInfo, CollectionBackup, STATE_SUCCESS, SegmentBackup};
-use eyrie_milvus::logical::meta_files::{MetaFiles, assemble, read_full};
+use eyrie_milvus_formats::logical::meta::{ALL_PARTITIONS, BackupInfo, CollectionBackup, STATE_SUCCESS, SegmentBackup};
+use eyrie_milvus_formats::logical::meta_files::{MetaFiles, assemble, read_full};
 
 /// Maximum number of format violations listed.
 const BREACHES_NAMED_MAX: usize = 100;

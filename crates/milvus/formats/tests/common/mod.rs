@@ -9,7 +9,7 @@ mod escape;
 use std::collections::BTreeMap;
 
 use escape::unescape;
-use eyrie_milvus::ObjectRoot;
+use eyrie_milvus_formats::ObjectRoot;
 use prost::encoding::encode_varint;
 
 pub(crate) struct Fixture {

@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use eyrie_milvus::logical::folders::{apply_manifests, name_in_folder};
-use eyrie_milvus::logical::meta::{
+use eyrie_milvus_formats::logical::folders::{apply_manifests, name_in_folder};
+use eyrie_milvus_formats::logical::meta::{
     CollectionBackup, CollectionSchema, FieldSchema, FunctionSchema, KeyValue, PartitionBackup,
 };
-use eyrie_milvus::logical::stored_segments::{Removed, StoredSegments, remove_incomplete};
-use eyrie_milvus::proto::SegmentInfo;
-use eyrie_milvus::{Key, ObjectName, Roots, Value};
+use eyrie_milvus_formats::logical::stored_segments::{Removed, StoredSegments, remove_incomplete};
+use eyrie_milvus_formats::proto::SegmentInfo;
+use eyrie_milvus_formats::{Key, ObjectName, Roots, Value};
 use prost::Message;
 
 pub(crate) const SEGMENT_KEY: &str = "by-dev/meta/datacoord-meta/s/100/101/200";

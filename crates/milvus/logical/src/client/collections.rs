@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use eyrie_api::milvus as pb;
-use eyrie_milvus::logical::CollectionName;
+use eyrie_milvus_formats::logical::CollectionName;
 use eyrie_object_storage::progress::Reporter;
 
 use super::milvus::{Milvus, Version};

@@ -1,6 +1,6 @@
 //! Asks Milvus for the ID of a collection's dynamic field. Only its management API shows that field.
 
-use eyrie_milvus::logical::CollectionName;
+use eyrie_milvus_formats::logical::CollectionName;
 use eyrie_text::command;
 use serde_json::Value;
 

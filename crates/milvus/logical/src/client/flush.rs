@@ -2,8 +2,8 @@
 
 use async_recursion::async_recursion as boxed;
 use eyrie_api::milvus as pb;
-use eyrie_milvus::ids::{CollectionId, HybridTs};
-use eyrie_milvus::logical::CollectionName;
+use eyrie_milvus_formats::ids::{CollectionId, HybridTs};
+use eyrie_milvus_formats::logical::CollectionName;
 
 use crate::{Milvus, Result};
 

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_api::milvus as pb;
-use eyrie_milvus::grants::{Grant, OBJECT_TYPE};
-use eyrie_milvus::logical::CollectionName;
+use eyrie_milvus_formats::grants::{Grant, OBJECT_TYPE};
+use eyrie_milvus_formats::logical::CollectionName;
 
 use super::milvus::{Milvus, Version};
 use crate::{Error, ErrorKind, Result};

@@ -2,9 +2,9 @@
 
 use async_recursion::async_recursion as boxed;
 use eyrie_api::milvus as pb;
-use eyrie_milvus::comparison::QueryPeriod;
-use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::logical::CollectionName;
+use eyrie_milvus_formats::comparison::QueryPeriod;
+use eyrie_milvus_formats::ids::HybridTs;
+use eyrie_milvus_formats::logical::CollectionName;
 use prost::Message;
 
 use super::milvus::{Repeat, WithStatus};

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use eyrie_api::milvus as pb;
-use eyrie_milvus::logical::meta::{Grant, Named, RbacMeta, UserInfo};
+use eyrie_milvus_formats::logical::meta::{Grant, Named, RbacMeta, UserInfo};
 use eyrie_object_storage::progress::Reporter;
 
 use super::milvus::{Milvus, Version};

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_milvus::ids::{CollectionId, HybridTs, PartitionId};
-use eyrie_milvus::logical::CollectionName;
-use eyrie_milvus::logical::meta::CollectionSchema;
-use eyrie_milvus::salvage::PrimaryKey;
-use eyrie_milvus::undo::decode_keys;
+use eyrie_milvus_formats::ids::{CollectionId, HybridTs, PartitionId};
+use eyrie_milvus_formats::logical::CollectionName;
+use eyrie_milvus_formats::logical::meta::CollectionSchema;
+use eyrie_milvus_formats::salvage::PrimaryKey;
+use eyrie_milvus_formats::undo::decode_keys;
 
 use super::{request, schema};
 use crate::{Milvus, Result};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use eyrie_api::milvus as pb;
-use eyrie_milvus::logical::meta::{self, KeyValue};
+use eyrie_milvus_formats::logical::meta::{self, KeyValue};
 
 use crate::{Error, Result};
 

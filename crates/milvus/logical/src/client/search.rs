@@ -6,10 +6,10 @@ use std::net::SocketAddr;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_api::milvus as pb;
-use eyrie_milvus::logical::CollectionName;
-use eyrie_milvus::row_bounds::{Counting, rows_expire};
-use eyrie_milvus::salvage::schema::type_name;
-use eyrie_milvus::undo::quote;
+use eyrie_milvus_formats::logical::CollectionName;
+use eyrie_milvus_formats::row_bounds::{Counting, rows_expire};
+use eyrie_milvus_formats::salvage::schema::type_name;
+use eyrie_milvus_formats::undo::quote;
 use eyrie_object_storage::bucket::Secret;
 use serde::Serialize;
 

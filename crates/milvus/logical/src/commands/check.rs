@@ -1,7 +1,7 @@
 //! `check`: verifies access to Milvus, its object storage and the backup storage.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_milvus::ObjectRoot;
+use eyrie_milvus_formats::ObjectRoot;
 use eyrie_object_storage::bucket::{Bucket, CopyCheck};
 use eyrie_object_storage::ids;
 use futures::StreamExt;

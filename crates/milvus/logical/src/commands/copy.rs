@@ -8,7 +8,7 @@
 //! so the same command resumes after an interruption.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_milvus::logical::{BackupName, CollectionName, Filter, Renames};
+use eyrie_milvus_formats::logical::{BackupName, CollectionName, Filter, Renames};
 use eyrie_object_storage::progress::Reporter;
 
 use super::create::{self, Created, EXPORTS, Format};

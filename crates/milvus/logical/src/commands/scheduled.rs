@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::Period;
 use eyrie_basics::UnixMillis;
-use eyrie_milvus::logical::{BackupName, Filter};
+use eyrie_catalog::Period;
+use eyrie_milvus_formats::logical::{BackupName, Filter};
 use eyrie_object_storage::progress::Reporter;
 use serde::{Deserialize, Serialize};
 

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_basics::hex;
-use eyrie_milvus::logical::manifest::Object;
-use eyrie_milvus::logical::meta::BackupInfo;
-use eyrie_milvus::logical::{BackupName, Grouping, Manifest, incomplete_segments, layout};
+use eyrie_milvus_formats::logical::manifest::Object;
+use eyrie_milvus_formats::logical::meta::BackupInfo;
+use eyrie_milvus_formats::logical::{BackupName, Grouping, Manifest, incomplete_segments, layout};
 use eyrie_object_storage::bucket::{Bucket, ByteRange, Stat};
 use eyrie_object_storage::progress::Reporter;
 use futures::{StreamExt, TryStreamExt};

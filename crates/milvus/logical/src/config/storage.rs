@@ -2,7 +2,7 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use eyrie_milvus::local_storage::{list_subfolders, may_be_nested};
+use eyrie_milvus_formats::local_storage::{list_subfolders, may_be_nested};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl, Secret, SecretSource};
 
 use super::typed_values::Get;

@@ -1,7 +1,7 @@
 //! Content hashes in manifests: BLAKE3 in new manifests, SHA-256 in older ones.
 
 use eyrie_basics::hex;
-use eyrie_milvus::logical::manifest::Object;
+use eyrie_milvus_formats::logical::manifest::Object;
 use eyrie_object_storage::bucket::Hash;
 use sha2::Digest;
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_milvus::logical::Bundle;
-use eyrie_milvus::logical::manifest::Object;
-use eyrie_milvus::logical::meta::SnapshotBackup;
+use eyrie_milvus_formats::logical::Bundle;
+use eyrie_milvus_formats::logical::manifest::Object;
+use eyrie_milvus_formats::logical::meta::SnapshotBackup;
 use eyrie_object_storage::bucket::{Bucket, Stat};
 use futures::{StreamExt, TryStreamExt};
 

@@ -1,6 +1,6 @@
 //! Address and credentials of the backup storage for copies that Milvus makes itself.
 
-use eyrie_milvus::logical::BackupName;
+use eyrie_milvus_formats::logical::BackupName;
 use eyrie_object_storage::bucket::SecretSource;
 use serde_json::{Map, Value, json};
 

@@ -16,7 +16,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use eyrie_basics::UnixMillis;
-use eyrie_milvus::logical::CollectionName;
+use eyrie_milvus_formats::logical::CollectionName;
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_milvus::ObjectRoot;
+use eyrie_milvus_formats::ObjectRoot;
 use eyrie_object_storage::bucket::Bucket;
 use futures::StreamExt;
 use tokio::time::timeout;

@@ -5,7 +5,7 @@
 
 use bytes::{Bytes, BytesMut};
 use eyrie_basics::hex;
-use eyrie_milvus::logical::manifest::Object;
+use eyrie_milvus_formats::logical::manifest::Object;
 use eyrie_object_storage::bucket::{Bucket, ByteRange};
 use eyrie_object_storage::crypto::{Compress, Encoding, Identities, Recipients, open, seal};
 use eyrie_object_storage::limits::COPY_ATTEMPTS;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_milvus::logical::manifest::Object;
-use eyrie_milvus::logical::meta::{BackupInfo, FORMAT_SEALED};
-use eyrie_milvus::logical::meta_files::{self, BACKUP, COLLECTION, FULL, PARTITION, SEGMENT};
-use eyrie_milvus::logical::{BackupName, Manifest, assemble, read_full};
+use eyrie_milvus_formats::logical::manifest::Object;
+use eyrie_milvus_formats::logical::meta::{BackupInfo, FORMAT_SEALED};
+use eyrie_milvus_formats::logical::meta_files::{self, BACKUP, COLLECTION, FULL, PARTITION, SEGMENT};
+use eyrie_milvus_formats::logical::{BackupName, Manifest, assemble, read_full};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;

@@ -25,7 +25,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
 use eyrie_api::listener::Listener;
 use eyrie_api::sites::Sites;
-use eyrie_milvus::logical::BackupName;
+use eyrie_milvus_formats::logical::BackupName;
 use eyrie_object_storage::bucket::Secret;
 use eyrie_object_storage::progress::Reporter;
 use futures::future::BoxFuture;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use eyrie_milvus::logical::CollectionName;
+use eyrie_milvus_formats::logical::CollectionName;
 use eyrie_object_storage::progress::Reporter;
 use serde::Deserialize;
 use serde_json::{Value, json};

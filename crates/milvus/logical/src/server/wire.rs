@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_milvus::logical::meta::BackupInfo;
-use eyrie_milvus::logical::{BackupName, CollectionName, Filter, Rename, Renames};
+use eyrie_milvus_formats::logical::meta::BackupInfo;
+use eyrie_milvus_formats::logical::{BackupName, CollectionName, Filter, Rename, Renames};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -136,7 +136,7 @@ fn wrong(why: String) -> Error {
     Error::new(ErrorKind::Request, why).advise("correct the request; /api/v1/docs/openapi.json describes it")
 }
 
-fn unparsable(error: eyrie_milvus::Error) -> Error {
+fn unparsable(error: eyrie_milvus_formats::Error) -> Error {
     wrong(error.to_string()).caused_by(error)
 }
 

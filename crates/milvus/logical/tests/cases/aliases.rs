@@ -1,8 +1,8 @@
 //! Aliases of restored and replaced collections.
 
-use eyrie_milvus::logical::BackupName;
-use eyrie_milvus_backup::create::Format;
-use eyrie_milvus_backup::restore::{self, Options};
+use eyrie_milvus_formats::logical::BackupName;
+use eyrie_milvus_logical::create::Format;
+use eyrie_milvus_logical::restore::{self, Options};
 use eyrie_test_support::assert_says;
 use futures::TryStreamExt;
 

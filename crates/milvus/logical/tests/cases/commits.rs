@@ -1,10 +1,10 @@
 //! Imports of Milvus 3.0, whose rows count as written at their commit.
 
-use eyrie_milvus::logical::meta_files::FULL;
-use eyrie_milvus::logical::{BackupName, MetaFiles};
-use eyrie_milvus::salvage::PrimaryKey;
-use eyrie_milvus_backup::create::{self, Format};
-use eyrie_milvus_backup::restore::Options;
+use eyrie_milvus_formats::logical::meta_files::FULL;
+use eyrie_milvus_formats::logical::{BackupName, MetaFiles};
+use eyrie_milvus_formats::salvage::PrimaryKey;
+use eyrie_milvus_logical::create::{self, Format};
+use eyrie_milvus_logical::restore::Options;
 use eyrie_test_support::{assert_says, phrase, says};
 
 use super::newer::rows;

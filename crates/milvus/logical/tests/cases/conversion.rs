@@ -1,8 +1,8 @@
 //! Rows that Milvus cannot import as the backup has them.
 
-use eyrie_milvus::salvage::PrimaryKey;
-use eyrie_milvus_backup::create::Format;
-use eyrie_milvus_backup::restore::Options;
+use eyrie_milvus_formats::salvage::PrimaryKey;
+use eyrie_milvus_logical::create::Format;
+use eyrie_milvus_logical::restore::Options;
 use futures::TryStreamExt;
 
 use super::killed::assert_nothing_is_left;
@@ -74,7 +74,7 @@ async fn fields_are_matched_by_name_and_an_added_one_gets_nulls() {
     let mut values = std::collections::BTreeMap::new();
     for file in files.iter().filter(|file| file.key.starts_with("restore-temp-")) {
         let bytes = bucket.read(&file.key).await.unwrap();
-        let log = eyrie_milvus::binlog::Log::read(&bytes).unwrap();
+        let log = eyrie_milvus_formats::binlog::Log::read(&bytes).unwrap();
         *values.entry(log.descriptor.field).or_insert(0) += log.column().unwrap().values.len();
     }
     assert_eq!(values, [(0, 3), (1, 3), (100, 3), (101, 0), (102, 3)].into());

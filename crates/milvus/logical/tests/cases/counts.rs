@@ -1,9 +1,9 @@
 //! Row counts after a restore, while Milvus applies deletes, compacts and expires rows.
 
-use eyrie_milvus::logical::BackupName;
-use eyrie_milvus_backup::ErrorKind;
-use eyrie_milvus_backup::create::Format;
-use eyrie_milvus_backup::restore::{self, Options};
+use eyrie_milvus_formats::logical::BackupName;
+use eyrie_milvus_logical::ErrorKind;
+use eyrie_milvus_logical::create::Format;
+use eyrie_milvus_logical::restore::{self, Options};
 
 use super::newer::rows;
 use crate::environment::{World, record_warnings, suffix, world_of_version};

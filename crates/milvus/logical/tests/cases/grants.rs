@@ -1,7 +1,7 @@
 //! Grants that Milvus refuses in bulk, or altogether.
 
-use eyrie_milvus::logical::BackupName;
-use eyrie_milvus_backup::{create, restore};
+use eyrie_milvus_formats::logical::BackupName;
+use eyrie_milvus_logical::{create, restore};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_test_support::assert_says;
 

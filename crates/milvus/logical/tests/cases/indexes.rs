@@ -1,9 +1,9 @@
 //! Indexes that a restore creates.
 
 use eyrie_api::milvus::KeyValuePair;
-use eyrie_milvus_backup::ErrorKind;
-use eyrie_milvus_backup::create::Format;
-use eyrie_milvus_backup::restore::Options;
+use eyrie_milvus_logical::ErrorKind;
+use eyrie_milvus_logical::create::Format;
+use eyrie_milvus_logical::restore::Options;
 
 use crate::environment::{suffix, world_of_version};
 

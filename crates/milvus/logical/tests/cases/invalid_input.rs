@@ -1,11 +1,11 @@
 //! Invalid input: every error has a kind, names the cause and gives advice, and nothing is changed.
 
-use eyrie_milvus::logical::meta_files::{BACKUP, FULL};
-use eyrie_milvus::logical::{BackupName, Filter};
-use eyrie_milvus_backup::create::{self, Options};
-use eyrie_milvus_backup::restore;
-use eyrie_milvus_backup::store::State;
-use eyrie_milvus_backup::{Error, ErrorKind, Milvus};
+use eyrie_milvus_formats::logical::meta_files::{BACKUP, FULL};
+use eyrie_milvus_formats::logical::{BackupName, Filter};
+use eyrie_milvus_logical::create::{self, Options};
+use eyrie_milvus_logical::restore;
+use eyrie_milvus_logical::store::State;
+use eyrie_milvus_logical::{Error, ErrorKind, Milvus};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_test_support::{assert_says, phrase};
 use futures::TryStreamExt;
@@ -28,7 +28,10 @@ fn check(told: Vec<Mistake<'_>>) {
     }
 }
 
-async fn connected(world: &World, set: impl FnOnce(&mut eyrie_milvus_backup::config::MilvusSettings)) -> Option<Error> {
+async fn connected(
+    world: &World,
+    set: impl FnOnce(&mut eyrie_milvus_logical::config::MilvusSettings),
+) -> Option<Error> {
     let mut settings = world.settings.milvus.clone();
     set(&mut settings);
     Milvus::connect(&settings).await.err()
@@ -208,7 +211,8 @@ async fn damaged_meta_is_reported_before_anything_is_made() {
                 check(vec![Mistake("damaged meta", why, ErrorKind::Damaged, &[&short, "Next:"])]);
                 assert_eq!(world.fake_milvus.rows(), before);
             }
-            let found = eyrie_milvus_backup::verify::verify(&world.clients.store, &name, true, &Reporter::none()).await;
+            let found =
+                eyrie_milvus_logical::verify::verify(&world.clients.store, &name, true, &Reporter::none()).await;
             assert!(found.unwrap().faults.iter().any(|fault| fault.contains(&short)), "verify does not see {short}");
         }
         bucket.delete(&key).await.unwrap();

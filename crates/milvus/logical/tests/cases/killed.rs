@@ -1,9 +1,9 @@
 //! Interrupts the process at every call: to Milvus, before and after the call takes effect, and to each bucket.
 
-use eyrie_milvus::logical::BackupName;
-use eyrie_milvus_backup::restore::{self, Action};
-use eyrie_milvus_backup::store::State;
-use eyrie_milvus_backup::{ErrorKind, Result};
+use eyrie_milvus_formats::logical::BackupName;
+use eyrie_milvus_logical::restore::{self, Action};
+use eyrie_milvus_logical::store::State;
+use eyrie_milvus_logical::{ErrorKind, Result};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::testing::faults::FaultInjector;
 use eyrie_test_support::{assert_says, says};

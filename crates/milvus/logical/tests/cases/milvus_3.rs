@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_milvus::binlog::{self, Descriptor, EventKind, Physical, Values};
-use eyrie_milvus::logical::meta::{DatabaseBackup, KeyValue};
-use eyrie_milvus::logical::meta_files::FULL;
-use eyrie_milvus::logical::{BackupName, MetaFiles};
-use eyrie_milvus_backup::ErrorKind;
-use eyrie_milvus_backup::config::Provider;
-use eyrie_milvus_backup::restore::{self, Options};
+use eyrie_milvus_formats::binlog::{self, Descriptor, EventKind, Physical, Values};
+use eyrie_milvus_formats::logical::meta::{DatabaseBackup, KeyValue};
+use eyrie_milvus_formats::logical::meta_files::FULL;
+use eyrie_milvus_formats::logical::{BackupName, MetaFiles};
+use eyrie_milvus_logical::ErrorKind;
+use eyrie_milvus_logical::config::Provider;
+use eyrie_milvus_logical::restore::{self, Options};
 use eyrie_test_support::assert_says;
 use futures::TryStreamExt;
 

@@ -2,10 +2,10 @@
 
 use std::sync::{Arc, Mutex};
 
-use eyrie_milvus::logical::{BackupName, Renames};
-use eyrie_milvus_backup::config::{ConfigSources, Settings, read};
-use eyrie_milvus_backup::copy::{self, Options};
-use eyrie_milvus_backup::{ErrorKind, Result, restore};
+use eyrie_milvus_formats::logical::{BackupName, Renames};
+use eyrie_milvus_logical::config::{ConfigSources, Settings, read};
+use eyrie_milvus_logical::copy::{self, Options};
+use eyrie_milvus_logical::{ErrorKind, Result, restore};
 use eyrie_object_storage::bucket::{Bucket, RateLimiter};
 use eyrie_object_storage::progress::{Event, Reporter};
 use eyrie_test_support::assert_says;
@@ -33,7 +33,7 @@ async fn moved(from: &Settings, to: &Settings, options: &Options) -> Result<copy
 }
 
 async fn backups(settings: &Settings) -> usize {
-    eyrie_milvus_backup::store::Store::open(settings).unwrap().list().await.unwrap().len()
+    eyrie_milvus_logical::store::Store::open(settings).unwrap().list().await.unwrap().len()
 }
 
 #[tokio::test]
@@ -123,10 +123,10 @@ async fn limits_hold() {
     });
     settings.bytes_per_sec = Some(500);
     settings.requests_per_sec = Some(10);
-    let clients = eyrie_milvus_backup::Clients::open(&settings).await.unwrap();
+    let clients = eyrie_milvus_logical::Clients::open(&settings).await.unwrap();
     let began = tokio::time::Instant::now();
-    let options = eyrie_milvus_backup::create::Options::default();
-    eyrie_milvus_backup::create::create(&clients, &settings, &options, &reporter).await.unwrap();
+    let options = eyrie_milvus_logical::create::Options::default();
+    eyrie_milvus_logical::create::create(&clients, &settings, &options, &reporter).await.unwrap();
     let (took, bytes) = (began.elapsed().as_secs_f64(), *heard.lock().unwrap());
     assert!(bytes > 500 && took >= bytes as f64 / 500.0, "{bytes} bytes took {took} s");
 

@@ -1,10 +1,10 @@
 //! Milvus 2.4 to 3.0: imports over REST, binlog lists, FlushAll and snapshot exports.
 
-use eyrie_milvus::logical::{BackupName, CollectionName, Renames};
-use eyrie_milvus::salvage::PrimaryKey;
-use eyrie_milvus_backup::create::{self, Format, Options};
-use eyrie_milvus_backup::restore::{self, Changes, Single, Without};
-use eyrie_milvus_backup::{ErrorKind, verify};
+use eyrie_milvus_formats::logical::{BackupName, CollectionName, Renames};
+use eyrie_milvus_formats::salvage::PrimaryKey;
+use eyrie_milvus_logical::create::{self, Format, Options};
+use eyrie_milvus_logical::restore::{self, Changes, Single, Without};
+use eyrie_milvus_logical::{ErrorKind, verify};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_test_support::{assert_says, says};
 use futures::{StreamExt, TryStreamExt, future, stream};
@@ -78,8 +78,8 @@ async fn milvus_exports_and_takes_back_what_it_exported() {
     assert!(left.is_empty(), "{left:?}");
 
     world.fake_milvus.has_version("v2.6.20");
-    let old = eyrie_milvus_backup::Milvus::connect(&world.settings.milvus).await.unwrap();
-    let clients = eyrie_milvus_backup::Clients { milvus: old, ..world.clients.clone() };
+    let old = eyrie_milvus_logical::Milvus::connect(&world.settings.milvus).await.unwrap();
+    let clients = eyrie_milvus_logical::Clients { milvus: old, ..world.clients.clone() };
     let name = BackupName::parse("one").unwrap();
     let why = restore::restore(&clients, &world.settings, &name, &suffix("_u"), &Reporter::none()).await.unwrap_err();
     assert!(
@@ -134,8 +134,8 @@ async fn deletes_of_level_zero_hit_their_rows_in_every_version() {
         let created = world.created_as("one", Format::Binlog).await;
         assert!(created.failed.is_empty(), "{:?}", created.failed);
         world.fake_milvus.has_version(version);
-        let milvus = eyrie_milvus_backup::Milvus::connect(&world.settings.milvus).await.unwrap();
-        let clients = eyrie_milvus_backup::Clients { milvus, ..world.clients.clone() };
+        let milvus = eyrie_milvus_logical::Milvus::connect(&world.settings.milvus).await.unwrap();
+        let clients = eyrie_milvus_logical::Clients { milvus, ..world.clients.clone() };
         let name = BackupName::parse("one").unwrap();
         let restored =
             restore::restore(&clients, &world.settings, &name, &suffix("_r"), &Reporter::none()).await.unwrap();

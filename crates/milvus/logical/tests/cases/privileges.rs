@@ -1,6 +1,6 @@
 //! Backups and restores by a user who may not see everything.
 
-use eyrie_milvus_backup::restore::Options;
+use eyrie_milvus_logical::restore::Options;
 use eyrie_test_support::assert_says;
 
 use crate::environment::{RestClient, served, world, world_in, world_of_version};

@@ -1,7 +1,7 @@
 //! `--drop_exist_collection` drops a collection only after its replacement is verified.
 
-use eyrie_milvus_backup::create::Format;
-use eyrie_milvus_backup::restore::Options;
+use eyrie_milvus_logical::create::Format;
+use eyrie_milvus_logical::restore::Options;
 use eyrie_test_support::assert_says;
 
 use super::killed::assert_nothing_is_left;

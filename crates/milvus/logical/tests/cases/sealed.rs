@@ -1,11 +1,11 @@
 //! Encrypted backups: written with a public key, and readable only with the private key.
 
-use eyrie_milvus::logical::BackupName;
-use eyrie_milvus::logical::meta_files::{BACKUP, FULL, read_backup};
-use eyrie_milvus::salvage::PrimaryKey;
-use eyrie_milvus_backup::create::{self, Created, Options};
-use eyrie_milvus_backup::store::{State, Store};
-use eyrie_milvus_backup::{ErrorKind, verify};
+use eyrie_milvus_formats::logical::BackupName;
+use eyrie_milvus_formats::logical::meta_files::{BACKUP, FULL, read_backup};
+use eyrie_milvus_formats::salvage::PrimaryKey;
+use eyrie_milvus_logical::create::{self, Created, Options};
+use eyrie_milvus_logical::store::{State, Store};
+use eyrie_milvus_logical::{ErrorKind, verify};
 use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
 use eyrie_object_storage::progress::Reporter;
 use futures::TryStreamExt;
@@ -152,7 +152,7 @@ async fn sealed_backups_build_on_those_of_the_same_keys() {
     assert_eq!(foreign.held, 0, "what is sealed to others is of no use");
     let plain = world.create("four").await.unwrap();
     let meta_files = world.clients.store.read(&plain.name).await.unwrap();
-    assert_eq!(breaches(&eyrie_milvus::logical::MetaFiles::of(&meta_files.info)), []);
+    assert_eq!(breaches(&eyrie_milvus_formats::logical::MetaFiles::of(&meta_files.info)), []);
     world.clients.store = world.with(&private);
     assert_eq!(verified(&world.clients.store, "two").await.faults, Vec::<String>::new());
     let restored = world.restore("two", &suffix("_r")).await.unwrap();

@@ -1,9 +1,9 @@
 //! A partition of the archive never joins one that an application has created meanwhile.
 
-use eyrie_milvus::logical::CollectionName;
-use eyrie_milvus_backup::ErrorKind;
-use eyrie_milvus_backup::archived::ArchivedCollection;
-use eyrie_milvus_backup::restore::staged::{RunningMilvus, StagedCollection, StagedRestore, TargetState};
+use eyrie_milvus_formats::logical::CollectionName;
+use eyrie_milvus_logical::ErrorKind;
+use eyrie_milvus_logical::archived::ArchivedCollection;
+use eyrie_milvus_logical::restore::staged::{RunningMilvus, StagedCollection, StagedRestore, TargetState};
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_test_support::{assert_says, phrase};

@@ -1,8 +1,8 @@
 //! Storage as operators have it: with the files of file managers, and with self-signed certificates.
 
-use eyrie_milvus::logical::BackupName;
-use eyrie_milvus_backup::Error;
-use eyrie_milvus_backup::config::{ConfigSources, read};
+use eyrie_milvus_formats::logical::BackupName;
+use eyrie_milvus_logical::Error;
+use eyrie_milvus_logical::config::{ConfigSources, read};
 use eyrie_object_storage::bucket::{Bucket, self_signed};
 use eyrie_object_storage::progress::Reporter;
 use futures::TryStreamExt;

@@ -5,14 +5,14 @@ mod segment;
 
 use std::collections::BTreeMap;
 
-use eyrie_milvus::binlog::{Column, Log, Values};
-use eyrie_milvus::logical::MetaFiles;
-use eyrie_milvus::logical::bm25::encode_vector;
-use eyrie_milvus::logical::folders::name_in_folder;
-use eyrie_milvus::logical::meta::{BackupInfo, STATE_SUCCESS};
-use eyrie_milvus::logical::stored_segments::log_names;
-use eyrie_milvus::salvage::PrimaryKey;
-use eyrie_milvus_backup::restore::Options;
+use eyrie_milvus_formats::binlog::{Column, Log, Values};
+use eyrie_milvus_formats::logical::MetaFiles;
+use eyrie_milvus_formats::logical::bm25::encode_vector;
+use eyrie_milvus_formats::logical::folders::name_in_folder;
+use eyrie_milvus_formats::logical::meta::{BackupInfo, STATE_SUCCESS};
+use eyrie_milvus_formats::logical::stored_segments::log_names;
+use eyrie_milvus_formats::salvage::PrimaryKey;
+use eyrie_milvus_logical::restore::Options;
 use eyrie_test_support::assert_says;
 use futures::TryStreamExt;
 

@@ -2,13 +2,13 @@
 
 use std::sync::{Arc, Mutex};
 
-use eyrie_milvus::logical::meta_files::{BACKUP, COLLECTION, FULL, PARTITION, SEGMENT};
-use eyrie_milvus::logical::{BackupName, Filter, MetaFiles, Renames};
-use eyrie_milvus_backup::config::{ConfigSources, Settings, read};
-use eyrie_milvus_backup::create::{self, Options};
-use eyrie_milvus_backup::restore;
-use eyrie_milvus_backup::store::{State, Store};
-use eyrie_milvus_backup::{Clients, Milvus, server, verify};
+use eyrie_milvus_formats::logical::meta_files::{BACKUP, COLLECTION, FULL, PARTITION, SEGMENT};
+use eyrie_milvus_formats::logical::{BackupName, Filter, MetaFiles, Renames};
+use eyrie_milvus_logical::config::{ConfigSources, Settings, read};
+use eyrie_milvus_logical::create::{self, Options};
+use eyrie_milvus_logical::restore;
+use eyrie_milvus_logical::store::{State, Store};
+use eyrie_milvus_logical::{Clients, Milvus, server, verify};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::progress::{Event, Reporter};
 use eyrie_object_storage::testing::faults::FaultInjector;
@@ -62,7 +62,7 @@ pub(crate) async fn world_of((bucket, url): (&Bucket, &str), (backups, backups_u
 }
 
 impl World {
-    pub(crate) async fn create(&self, name: &str) -> eyrie_milvus_backup::Result<create::Created> {
+    pub(crate) async fn create(&self, name: &str) -> eyrie_milvus_logical::Result<create::Created> {
         let options = Options { name: Some(BackupName::parse(name).unwrap()), ..Options::default() };
         create::create(&self.clients, &self.settings, &options, &Reporter::none()).await
     }
@@ -80,7 +80,7 @@ impl World {
         &self,
         name: &str,
         options: &restore::Options,
-    ) -> eyrie_milvus_backup::Result<restore::Restored> {
+    ) -> eyrie_milvus_logical::Result<restore::Restored> {
         let name = BackupName::parse(name).unwrap();
         restore::restore(&self.clients, &self.settings, &name, options, &Reporter::none()).await
     }
@@ -142,7 +142,7 @@ pub(crate) async fn served(world: &World, token: Option<&str>) -> String {
 pub(crate) async fn serving(
     world: &World,
     token: Option<&str>,
-) -> (String, tokio::task::JoinHandle<eyrie_milvus_backup::Result<()>>) {
+) -> (String, tokio::task::JoinHandle<eyrie_milvus_logical::Result<()>>) {
     let listener = eyrie_api::listener::Listener::bind(([127, 0, 0, 1], 0).into(), None).await.unwrap();
     let address = format!("http://{}/api/v1", listener.address());
     let (settings, token) = (world.settings.clone(), token.map(eyrie_object_storage::bucket::Secret::new));
@@ -190,7 +190,7 @@ pub(crate) async fn world_of_version(version: &str) -> World {
 pub(crate) async fn with_version(mut world: World, version: &str) -> World {
     world.fake_milvus.has_version(version);
     world.settings.milvus.rest = world.fake_milvus.serve_rest().await;
-    world.clients.milvus = eyrie_milvus_backup::Milvus::connect(&world.settings.milvus).await.unwrap();
+    world.clients.milvus = eyrie_milvus_logical::Milvus::connect(&world.settings.milvus).await.unwrap();
     world
 }
 

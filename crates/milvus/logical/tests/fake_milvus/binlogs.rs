@@ -1,7 +1,7 @@
 //! Writes binlogs as Milvus does.
 
 use bytes::Bytes;
-use eyrie_milvus::binlog::{self, Descriptor, EventKind, Physical, Values};
+use eyrie_milvus_formats::binlog::{self, Descriptor, EventKind, Physical, Values};
 
 use super::Row;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use eyrie_api::milvus as pb;
-use eyrie_milvus::salvage::PrimaryKey;
+use eyrie_milvus_formats::salvage::PrimaryKey;
 use futures::TryStreamExt;
 use serde_json::{Value, json};
 use tonic::{Response, Status};

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use eyrie_api::milvus as pb;
-use eyrie_milvus::binlog::{self, Parquet, Values};
-use eyrie_milvus::salvage::{self, PrimaryKey};
+use eyrie_milvus_formats::binlog::{self, Parquet, Values};
+use eyrie_milvus_formats::salvage::{self, PrimaryKey};
 use futures::TryStreamExt;
 
 use super::{Collection, Deleted, FakeMilvus};

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex};
 
 use eyrie_api::milvus as pb;
 use eyrie_api::milvus::milvus_service_server::MilvusServiceServer;
-use eyrie_milvus::salvage::PrimaryKey;
+use eyrie_milvus_formats::salvage::PrimaryKey;
 use eyrie_object_storage::bucket::Bucket;
 use futures::TryStreamExt;
 use tokio::sync::Notify;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use eyrie_api::milvus as pb;
-use eyrie_milvus::salvage::PrimaryKey;
+use eyrie_milvus_formats::salvage::PrimaryKey;
 
 use super::aliases::refusal;
 use super::{FakeMilvus, field, ok};

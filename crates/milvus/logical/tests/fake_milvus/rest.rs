@@ -4,7 +4,7 @@ use axum::Router;
 use axum::extract::{RawQuery, State};
 use axum::http::HeaderMap;
 use axum::routing::{get, post};
-use eyrie_milvus::salvage::PrimaryKey;
+use eyrie_milvus_formats::salvage::PrimaryKey;
 use futures::TryStreamExt;
 use serde_json::{Value, json};
 

@@ -9,9 +9,9 @@ mod fake_milvus;
 #[path = "../../../formats/tests/common/format_rules.rs"]
 mod format_rules;
 
-use eyrie_milvus::logical::BackupName;
-use eyrie_milvus_backup::store::State;
-use eyrie_milvus_backup::verify;
+use eyrie_milvus_formats::logical::BackupName;
+use eyrie_milvus_logical::store::State;
+use eyrie_milvus_logical::verify;
 use eyrie_object_storage::progress::Reporter;
 use futures::TryStreamExt;
 

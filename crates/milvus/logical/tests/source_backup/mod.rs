@@ -3,8 +3,8 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use eyrie_api::milvus as pb;
-use eyrie_milvus::binlog::{self, Descriptor, EventKind, Physical, Values};
-use eyrie_milvus::logical::meta::{
+use eyrie_milvus_formats::binlog::{self, Descriptor, EventKind, Physical, Values};
+use eyrie_milvus_formats::logical::meta::{
     ALL_PARTITIONS, BackupInfo, CollectionBackup, CollectionSchema, DatabaseBackup, FieldLogs, FieldSchema, IndexInfo,
     KeyValue, Log, PartitionBackup, RbacMeta, SegmentBackup, UserInfo,
 };

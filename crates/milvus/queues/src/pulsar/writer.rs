@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use async_trait::async_trait;
 use bytes::Bytes;
 use eyrie_basics::UnixMillis;
-use eyrie_milvus::QueueKind;
+use eyrie_milvus_formats::QueueKind;
 use magnetar_proto::pb::base_command::Type;
 use magnetar_proto::pb::{
     BaseCommand, CommandCloseProducer, CommandPartitionedTopicMetadata, CommandProducer, CommandSend, CompressionType,

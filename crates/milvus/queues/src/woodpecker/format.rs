@@ -1,7 +1,7 @@
 //! Woodpecker's blocks and footers. Both are sequences of records: checksum, type, length and body.
 
 use bytes::{BufMut, Bytes};
-use eyrie_milvus::wal::WoodpeckerFormat;
+use eyrie_milvus_formats::wal::WoodpeckerFormat;
 use eyrie_text::command;
 
 use crate::input::Input;

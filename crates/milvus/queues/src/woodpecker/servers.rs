@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use async_trait::async_trait;
 use bytes::Bytes;
 use eyrie_api::unary::{self, Call, Unary};
-use eyrie_milvus::wal::{WoodpeckerSegment, WoodpeckerState};
+use eyrie_milvus_formats::wal::{WoodpeckerSegment, WoodpeckerState};
 use eyrie_object_storage::bucket::{Bucket, BucketUrl};
 use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use eyrie_milvus::wal::{WoodpeckerSegment, WoodpeckerState};
+use eyrie_milvus_formats::wal::{WoodpeckerSegment, WoodpeckerState};
 use eyrie_object_storage::bucket::Bucket;
 use tokio::time::Instant;
 

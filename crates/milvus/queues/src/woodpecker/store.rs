@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use eyrie_milvus::wal::WoodpeckerFormat;
+use eyrie_milvus_formats::wal::WoodpeckerFormat;
 use eyrie_object_storage::bucket::Bucket;
 use tokio::sync::Mutex;
 

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
-use eyrie_milvus::wal::{EMBEDDED_NODE, LogMessage, WoodpeckerFormat};
+use eyrie_milvus_formats::wal::{EMBEDDED_NODE, LogMessage, WoodpeckerFormat};
 use prost::Message as _;
 
 use super::Position;

@@ -5,8 +5,8 @@ use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use eyrie_message_queue::{ErrorKind, Message};
-use eyrie_milvus::QueueKind;
+use eyrie_milvus_formats::QueueKind;
+use eyrie_milvus_queues::{ErrorKind, Message};
 
 use crate::common::rocksmq as queue;
 use crate::common::{ROCKSMQ_ID, assert_same, channel, messages, number_id, read_all, write};

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::path::Path;
 
-use eyrie_message_queue::{Message, Queue};
+use eyrie_milvus_queues::{Message, Queue};
 use eyrie_object_storage::bucket::Bucket;
 
 use crate::common::{assert_same, channel, read_all, woodpecker_id, write};

@@ -10,10 +10,10 @@ use eyrie_api::pb::request_op::Request;
 use eyrie_api::pb::{
     DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RequestOp, ResponseHeader, TxnRequest,
 };
+use eyrie_archive::change::{Event, RevisionChanges};
+use eyrie_archive::source::{Source, SourceConfig};
+use eyrie_archive::{Error, ErrorKind};
 use eyrie_capture::watch::{BatchSettings, ChangeStream, ResumePoint, SourceEvent};
-use eyrie_repository::change::{Event, RevisionChanges};
-use eyrie_repository::source::{Source, SourceConfig};
-use eyrie_repository::{Error, ErrorKind};
 use eyrie_state::{ClusterId, Revision};
 use eyrie_test_support::assert_says;
 use tokio::io::copy_bidirectional;

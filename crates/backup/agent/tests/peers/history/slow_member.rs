@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use eyrie_api::pb::watch_server::{Watch, WatchServer};
 use eyrie_api::pb::{PutRequest, ResponseHeader, WatchRequest, WatchResponse};
+use eyrie_archive::ErrorKind;
+use eyrie_archive::change::RevisionChanges;
+use eyrie_archive::source::{Source, SourceConfig};
 use eyrie_capture::watch::{ChangeStream, ResumePoint, SourceEvent, digest};
-use eyrie_repository::ErrorKind;
-use eyrie_repository::change::RevisionChanges;
-use eyrie_repository::source::{Source, SourceConfig};
 use eyrie_state::{ClusterId, Revision};
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
@@ -76,7 +76,7 @@ async fn follow(endpoint: &str, from: &ResumePoint) -> ChangeStream {
     ChangeStream::follow(&Source::connect(&config).await.unwrap(), from.clone(), None)
 }
 
-async fn receive(changes: &mut ChangeStream) -> eyrie_repository::Result<RevisionChanges> {
+async fn receive(changes: &mut ChangeStream) -> eyrie_archive::Result<RevisionChanges> {
     loop {
         if let SourceEvent::Revisions(mut revisions) = changes.next().await? {
             return Ok(revisions.remove(0));

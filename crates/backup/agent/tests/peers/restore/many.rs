@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use eyrie_archive::record::ObjectsMirrored;
-use eyrie_archive::{Line, PointInTime, RecordBody, Revision, Sha256, names};
+use eyrie_archive::RequestedPoint;
 use eyrie_capture::snapshot::BackupJob;
-use eyrie_milvus::proto::{Binlog, FieldBinlog, SegmentInfo};
+use eyrie_catalog::record::ObjectsMirrored;
+use eyrie_catalog::{Line, PointInTime, RecordBody, Revision, Sha256, names};
+use eyrie_milvus_formats::proto::{Binlog, FieldBinlog, SegmentInfo};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
-use eyrie_repository::RequestedPoint;
 use eyrie_restore::whole::{Request, RestoreReport, prepare};
 use eyrie_test_support::{phrase, says};
 use eyrie_unguarded::Unguarded;
@@ -77,7 +77,7 @@ impl Archived {
 
     /// Moves all objects into new packs that take them in turn, and deletes their old files, as retention does.
     pub(super) async fn repack(&self, packs: usize) {
-        let catalog = eyrie_repository::Archive::of(&self.archive).read_catalog().await.unwrap().catalog;
+        let catalog = eyrie_archive::Archive::of(&self.archive).read_catalog().await.unwrap().catalog;
         let mut writers: Vec<PackWriter> = (0..packs).map(|_| PackWriter::default()).collect();
         let (mut lines, mut old_files) = (Vec::new(), BTreeSet::new());
         for (number, entry) in read_index(&self.archive, &catalog).await.unwrap().entries().enumerate() {
@@ -109,7 +109,7 @@ impl Archived {
         writer.append(RecordBody::ObjectsMirrored(record)).await.unwrap();
     }
 
-    async fn restore(&self, archive: &Bucket, request: Request) -> eyrie_repository::Result<RestoreReport> {
+    async fn restore(&self, archive: &Bucket, request: Request) -> eyrie_archive::Result<RestoreReport> {
         prepare(&open_archive(archive, &self.keys), request, &Reporter::none()).await?.run(&Reporter::none()).await
     }
 

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use eyrie_api::listener::Listener;
-use eyrie_archive::limits::INDEX_PART_LINES;
-use eyrie_archive::{Entry, HashKind, Line, SourcePath, names};
+use eyrie_archive::Archive;
+use eyrie_catalog::limits::INDEX_PART_LINES;
+use eyrie_catalog::{Entry, HashKind, Line, SourcePath, names};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl, RetryConfig, SecretSource, crc32c_append};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_object_storage::testing::faults::FaultInjector;
-use eyrie_repository::Archive;
 use eyrie_restore::limits::OPEN_READS_INDEX_MAX;
 use eyrie_restore::open::{Access, OpenRequest, Opened, OpenedDirectory};
 use eyrie_restore::whole::{InstanceSelection, Invocation, ObjectRoot};

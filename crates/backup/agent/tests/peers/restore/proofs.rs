@@ -4,8 +4,8 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
-use eyrie_archive::names;
-use eyrie_milvus::proto::{Binlog, FieldBinlog, SegmentInfo};
+use eyrie_catalog::names;
+use eyrie_milvus_formats::proto::{Binlog, FieldBinlog, SegmentInfo};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use eyrie_archive::{Archived, Catalog};
+use eyrie_archive::milvus_bucket::MilvusBucket;
+use eyrie_archive::{Archive, ErrorKind};
 use eyrie_capture::snapshot::BackupJob;
+use eyrie_catalog::{Archived, Catalog};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::milvus_bucket::MilvusBucket;
-use eyrie_repository::{Archive, ErrorKind};
 use eyrie_restore::whole::{
     Changes, InstanceSelection, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, RestorePlan, prepare,
 };

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use eyrie_archive::restore::Step;
-use eyrie_archive::{RecordBody, Sha256, codec};
 use eyrie_capture::snapshot::BackupJob;
+use eyrie_catalog::restore::Step;
+use eyrie_catalog::{RecordBody, Sha256, codec};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::progress::Reporter;
@@ -72,7 +72,7 @@ pub(crate) fn whole(dir: &Path, name: &str, bucket: &Bucket) -> Request {
     Request { objects: ObjectMode::Restore(to), changes, bump_revision: 1000, ..metadata_only(dir, name) }
 }
 
-pub(crate) async fn restore(archive: &Bucket, request: Request) -> eyrie_repository::Result<RestoreReport> {
+pub(crate) async fn restore(archive: &Bucket, request: Request) -> eyrie_archive::Result<RestoreReport> {
     prepare(&open_without_keys(archive), request, &Reporter::none()).await?.run(&Reporter::none()).await
 }
 
@@ -137,7 +137,7 @@ pub(crate) async fn forge(archive: &Bucket, from: &str, to: &str) {
         let forged = text.replace(&format!("\"source\":\"{from}"), &format!("\"source\":\"{to}"));
         assert_ne!(text, forged);
         let forged = if packed { zstd::encode_all(forged.as_bytes(), 3).unwrap() } else { forged.into_bytes() };
-        hashes.insert(file.clone(), (forged.len() as u64, eyrie_archive::FileHash::from(Sha256::of(&forged))));
+        hashes.insert(file.clone(), (forged.len() as u64, eyrie_catalog::FileHash::from(Sha256::of(&forged))));
         archive.put(file, forged).await.unwrap();
     }
     let mut before: Option<Sha256> = None;

@@ -5,8 +5,8 @@
 
 use std::path::PathBuf;
 
-use eyrie_archive::{Catalog, Seq, WriterId, codec, names};
 use eyrie_basics::UnixMillis;
+use eyrie_catalog::{Catalog, Seq, WriterId, codec, names};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::ids;
 
@@ -140,8 +140,8 @@ fn has_exited(pid: u32) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use eyrie_archive::record::{Opened, Source};
-    use eyrie_archive::{ArchiveId, UnixMillis};
+    use eyrie_catalog::record::{Opened, Source};
+    use eyrie_catalog::{ArchiveId, UnixMillis};
     use eyrie_test_support::assert_says;
 
     use super::*;

@@ -4,7 +4,7 @@
 //! have a fixed width, so the highest is found digit by digit: which is the highest prefix that any name has? No gap
 //! among the records misleads this search.
 
-use eyrie_archive::names;
+use eyrie_catalog::names;
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{Bucket, Listed};
 use futures::{Stream, StreamExt, TryStreamExt};
@@ -105,7 +105,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         std::fs::create_dir(folder.path().join(names::CATALOG)).unwrap();
         for seq in 1..=RECORDS_LISTED_MAX as u64 {
-            std::fs::write(folder.path().join(names::record(eyrie_archive::Seq(seq)).as_str()), "").unwrap();
+            std::fs::write(folder.path().join(names::record(eyrie_catalog::Seq(seq)).as_str()), "").unwrap();
         }
 
         let bucket = Bucket::at(folder.path().to_str().unwrap()).unwrap();

@@ -5,8 +5,8 @@
 //! ```
 //! Each of these records has the hash of the next one in this chain.
 
-use eyrie_archive::limits::RECORD_BYTES_MAX;
-use eyrie_archive::{Catalog, Link, Seq, Sha256, codec, names};
+use eyrie_catalog::limits::RECORD_BYTES_MAX;
+use eyrie_catalog::{Catalog, Link, Seq, Sha256, codec, names};
 use eyrie_object_storage::bucket::Bucket;
 use futures::{StreamExt, TryStreamExt};
 

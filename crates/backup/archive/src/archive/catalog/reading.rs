@@ -4,8 +4,8 @@
 //! its revisions would look complete.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::catalog::HistoryFiles;
-use eyrie_archive::{Catalog, Damage, Link, Load, Reading, Record, Seq, Step, StoredPath, codec, names};
+use eyrie_catalog::catalog::HistoryFiles;
+use eyrie_catalog::{Catalog, Damage, Link, Load, Reading, Record, Seq, Step, StoredPath, codec, names};
 use eyrie_object_storage::bucket::{Bucket, ByteRange, Entry};
 use eyrie_text::{advice, command};
 use futures::{StreamExt, TryStreamExt};
@@ -151,7 +151,7 @@ pub async fn read_file(bucket: &Bucket, name: &StoredPath, len_max: u64) -> Resu
 /// # Errors
 /// The bucket failed.
 pub async fn read_record(bucket: &Bucket, seq: Seq) -> Result<Option<Record>> {
-    let content = read_file(bucket, &names::record(seq), eyrie_archive::limits::RECORD_BYTES_MAX as u64).await?;
+    let content = read_file(bucket, &names::record(seq), eyrie_catalog::limits::RECORD_BYTES_MAX as u64).await?;
     Ok(content.and_then(|bytes| codec::decode_record(&bytes).ok()).filter(|record| record.seq == seq))
 }
 
@@ -197,7 +197,7 @@ pub(in crate::archive) async fn read_newer(bucket: &Bucket, known: &Reading) -> 
     }
 }
 
-pub(super) fn unreadable(bucket: &Bucket, cause: &eyrie_archive::Error) -> Error {
+pub(super) fn unreadable(bucket: &Bucket, cause: &eyrie_catalog::Error) -> Error {
     let error = Error::from(cause.clone()).context(format!("the archive in {bucket} cannot be used"));
     if error.kind == ErrorKind::NoArchive && bucket.is_earlier_state() {
         return error

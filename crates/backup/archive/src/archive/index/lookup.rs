@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::index::{Part, PartList, apply_line};
-use eyrie_archive::record::Stored;
-use eyrie_archive::{Catalog, Entry, Index, Line, SourcePath, StoredPath};
+use eyrie_catalog::index::{Part, PartList, apply_line};
+use eyrie_catalog::record::Stored;
+use eyrie_catalog::{Catalog, Entry, Index, Line, SourcePath, StoredPath};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::PagedMap;
 use tokio::sync::Mutex;

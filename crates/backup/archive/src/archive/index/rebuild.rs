@@ -19,10 +19,10 @@ mod unrecorded;
 use std::collections::BTreeSet;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::names::{self, PackId, Version};
-use eyrie_archive::packs::pack_of;
-use eyrie_archive::retention::{ByUse, Kept};
-use eyrie_archive::{
+use eyrie_catalog::names::{self, PackId, Version};
+use eyrie_catalog::packs::pack_of;
+use eyrie_catalog::retention::{ByUse, Kept};
+use eyrie_catalog::{
     Catalog, Entry, Index, Line, ReferencedRange, References, Revision, Seq, SourcePath, StoredPath, TimelineId,
     record::Stored,
 };

@@ -2,9 +2,9 @@
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
-use eyrie_archive::index::{Part, PartList, encode_piece, encode_sorted, split_into_parts};
-use eyrie_archive::record::Stored;
-use eyrie_archive::{Catalog, Line, Seq, Sha256, names};
+use eyrie_catalog::index::{Part, PartList, encode_piece, encode_sorted, split_into_parts};
+use eyrie_catalog::record::Stored;
+use eyrie_catalog::{Catalog, Line, Seq, Sha256, names};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::ids;

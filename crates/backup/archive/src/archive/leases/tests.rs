@@ -1,7 +1,7 @@
 //! Tests of the leases and checks before a read.
 
-use eyrie_archive::record::{Opened, Source};
-use eyrie_archive::{Seq, names};
+use eyrie_catalog::record::{Opened, Source};
+use eyrie_catalog::{Seq, names};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::crypto::Identities;
 

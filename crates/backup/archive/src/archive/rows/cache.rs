@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use eyrie_archive::StoredPath;
-use eyrie_archive::record::{RowFile, Stored};
+use eyrie_catalog::StoredPath;
+use eyrie_catalog::record::{RowFile, Stored};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use futures::stream::BoxStream;

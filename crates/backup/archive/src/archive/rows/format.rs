@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes};
-use eyrie_archive::UnixMillis;
-use eyrie_archive::names::Encoding;
-use eyrie_message_queue::Message;
-use eyrie_milvus::ids::{CollectionId, HybridTs};
+use eyrie_catalog::UnixMillis;
+use eyrie_catalog::names::Encoding;
+use eyrie_milvus_formats::ids::{CollectionId, HybridTs};
+use eyrie_milvus_queues::Message;
 
 use crate::archive::segment::{len_u32, put_bytes, take_bytes};
 use crate::{Error, ErrorKind, Result};

@@ -10,10 +10,10 @@ mod format;
 mod temporary;
 
 use bytes::{Bytes, BytesMut};
-use eyrie_archive::names::Encoding;
-use eyrie_archive::record::{Plain, RowFile, Stored};
-use eyrie_archive::{Sha256, StoredPath, TimelineId, UnixMillis, names};
-use eyrie_message_queue::Message;
+use eyrie_catalog::names::Encoding;
+use eyrie_catalog::record::{Plain, RowFile, Stored};
+use eyrie_catalog::{Sha256, StoredPath, TimelineId, UnixMillis, names};
+use eyrie_milvus_queues::Message;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::{Compress, Identities, Recipients, open, seal};
 use eyrie_object_storage::ids;

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::sync::LazyLock;
 
-use eyrie_archive::TimelineId;
-use eyrie_archive::record::RowFile;
+use eyrie_catalog::TimelineId;
+use eyrie_catalog::record::RowFile;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::crypto::Identities;
 

@@ -1,8 +1,8 @@
 use std::time::Duration;
 
-use eyrie_message_queue::QueueConfig;
-use eyrie_milvus::Roots;
-use eyrie_milvus::wal::describe_tick;
+use eyrie_milvus_formats::Roots;
+use eyrie_milvus_formats::wal::describe_tick;
+use eyrie_milvus_queues::QueueConfig;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::testing::faults::FaultInjector;
 use prost::encoding::{string, uint64};

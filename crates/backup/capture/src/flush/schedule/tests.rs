@@ -1,7 +1,7 @@
 //! The schedule against a model of Milvus, in steps of a second.
 
-use eyrie_milvus::ids::CollectionId;
-use eyrie_milvus::logical::CollectionName;
+use eyrie_milvus_formats::ids::CollectionId;
+use eyrie_milvus_formats::logical::CollectionName;
 
 use super::*;
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::names::PackId;
-use eyrie_archive::{Catalog, Seq};
-use eyrie_repository::Result;
-use eyrie_repository::archive::catalog::{Fence, Writer};
-use eyrie_repository::progress::Reporter;
+use eyrie_archive::Result;
+use eyrie_archive::archive::catalog::{Fence, Writer};
+use eyrie_archive::progress::Reporter;
+use eyrie_catalog::names::PackId;
+use eyrie_catalog::{Catalog, Seq};
 
 use super::Survey;
 use super::repack::{Moves, RepackCount};

@@ -3,11 +3,11 @@
 //! Such a backup gives every object a name of its own, so it never needs an expired name again. Any other writer that
 //! starts meanwhile finds the unfinished expiry, or the marker, and does the same.
 
-use eyrie_archive::record::DeletionDone;
-use eyrie_archive::{RecordBody, WriterId};
+use eyrie_archive::progress::Reporter;
+use eyrie_archive::{Archive, Error, ErrorKind, Result, Unguarded};
+use eyrie_catalog::record::DeletionDone;
+use eyrie_catalog::{RecordBody, WriterId};
 use eyrie_object_storage::ids;
-use eyrie_repository::progress::Reporter;
-use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
 
 use super::sweep::{Deleted, Deleter, Sweep};
 use super::{complete_index, marker};

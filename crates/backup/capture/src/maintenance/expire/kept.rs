@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_archive::retention::ExpirePlan;
-use eyrie_archive::{Catalog, PointInTime, RestoreRequest, Scope};
+use eyrie_archive::archive::download;
+use eyrie_archive::findings::Remedy;
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_catalog::retention::ExpirePlan;
+use eyrie_catalog::{Catalog, PointInTime, RestoreRequest, Scope};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_repository::archive::download;
-use eyrie_repository::findings::Remedy;
-use eyrie_repository::{Error, ErrorKind, Result};
 
 /// # Errors
 /// One of them was damaged after its verification, or the bucket failed.

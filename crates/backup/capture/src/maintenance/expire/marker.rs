@@ -4,10 +4,10 @@
 //! it wakes up. It stores a marker before that check, and a successor looks for markers after its takeover. So either
 //! the writer sees the takeover, or the successor sees the marker and uses no name that the writer could know.
 
-use eyrie_archive::{Sha256, WriterId};
+use eyrie_archive::Result;
+use eyrie_archive::archive::catalog::{self, is_dead};
+use eyrie_catalog::{Sha256, WriterId};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_repository::Result;
-use eyrie_repository::archive::catalog::{self, is_dead};
 
 use crate::maintenance::if_found;
 

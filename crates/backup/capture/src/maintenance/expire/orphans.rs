@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_archive::names::Encoding;
-use eyrie_archive::packs::packs_in_use;
-use eyrie_archive::{Catalog, Index, Policy, StoredPath, UnixMillis, names, retention};
-use eyrie_milvus::object::ObjectRoot;
+use eyrie_archive::Result;
+use eyrie_archive::archive::modified_at;
+use eyrie_catalog::names::Encoding;
+use eyrie_catalog::packs::packs_in_use;
+use eyrie_catalog::{Catalog, Index, Policy, StoredPath, UnixMillis, names, retention};
+use eyrie_milvus_formats::object::ObjectRoot;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::{PagedList, PagedMap, Sorter};
-use eyrie_repository::Result;
-use eyrie_repository::archive::modified_at;
 use futures::TryStreamExt;
 
 use crate::maintenance::compute;

@@ -8,18 +8,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::names::{self, PackId};
-use eyrie_archive::packs::each_pack;
-use eyrie_archive::record::{Repacked, Stored};
-use eyrie_archive::retention::plan_repack;
-use eyrie_archive::{Catalog, Entry, Index, Line, RecordBody, Sha256, SourcePath, StoredPath};
+use eyrie_archive::archive::catalog::{self, Writer};
+use eyrie_archive::archive::index::store_sorted;
+use eyrie_archive::archive::pack::PackWriter;
+use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_basics::UnixMillis;
+use eyrie_catalog::names::{self, PackId};
+use eyrie_catalog::packs::each_pack;
+use eyrie_catalog::record::{Repacked, Stored};
+use eyrie_catalog::retention::plan_repack;
+use eyrie_catalog::{Catalog, Entry, Index, Line, RecordBody, Sha256, SourcePath, StoredPath};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::{PagedList, Sorter};
-use eyrie_repository::archive::catalog::{self, Writer};
-use eyrie_repository::archive::index::store_sorted;
-use eyrie_repository::archive::pack::PackWriter;
-use eyrie_repository::{Error, ErrorKind, Result};
 use serde::{Deserialize, Serialize};
 
 use crate::maintenance::compute;

@@ -1,9 +1,9 @@
 //! Tells from the catalog alone that a scheduled expiry would delete no data, and need not read the object index.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::retention::{self, Kept};
-use eyrie_archive::{Policy, UnixMillis};
-use eyrie_repository::{Archive, Result};
+use eyrie_archive::{Archive, Result};
+use eyrie_catalog::retention::{self, Kept};
+use eyrie_catalog::{Policy, UnixMillis};
 
 use super::ExpiryResult;
 use crate::limits::EXPIRY_SKIPPED_MAX_MS;

@@ -2,12 +2,12 @@
 //! depend on the size of the index.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::retention::{self, ByUse, Kept, ObjectPlan, plan_objects};
-use eyrie_archive::{Catalog, Entry, Index, Policy, References, Seq, SourcePath, UnixMillis};
+use eyrie_archive::archive::index::read_index;
+use eyrie_archive::{Archive, Error, ErrorKind, Result, Unguarded};
+use eyrie_catalog::retention::{self, ByUse, Kept, ObjectPlan, plan_objects};
+use eyrie_catalog::{Catalog, Entry, Index, Policy, References, Seq, SourcePath, UnixMillis};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::PagedSet;
-use eyrie_repository::archive::index::read_index;
-use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
 use eyrie_text::{advice, command};
 
 use super::Prepared;

@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::names::{self, Encoding, PackId};
-use eyrie_archive::packs::{pack_of, packs_in_use};
-use eyrie_archive::record::{Stored, UndeletedFile};
-use eyrie_archive::{Catalog, Index, Line, Seq, Sha256, StoredPath, limits::NAMED_MAX};
+use eyrie_archive::Result;
+use eyrie_archive::archive::catalog::{self, Fence, Writer, copied_records, copy_name};
+use eyrie_archive::archive::index::{is_damage, read_lines};
+use eyrie_archive::progress::{Event, Reporter};
+use eyrie_catalog::names::{self, Encoding, PackId};
+use eyrie_catalog::packs::{pack_of, packs_in_use};
+use eyrie_catalog::record::{Stored, UndeletedFile};
+use eyrie_catalog::{Catalog, Index, Line, Seq, Sha256, StoredPath, limits::NAMED_MAX};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::PagedList;
-use eyrie_repository::Result;
-use eyrie_repository::archive::catalog::{self, Fence, Writer, copied_records, copy_name};
-use eyrie_repository::archive::index::{is_damage, read_lines};
-use eyrie_repository::progress::{Event, Reporter};
 use futures::StreamExt;
 
 use super::marker;

@@ -1,10 +1,10 @@
 //! An object index that follows its archive by reading only the new index files, and knows which paths have changed.
 
-use eyrie_archive::{Catalog, Index, Seq, SourcePath, StoredPath};
+use eyrie_archive::Result;
+use eyrie_archive::archive::index::{read_index, unusable_index};
+use eyrie_catalog::{Catalog, Index, Seq, SourcePath, StoredPath};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::PagedSet;
-use eyrie_repository::Result;
-use eyrie_repository::archive::index::{read_index, unusable_index};
 
 use crate::maintenance::index_changes::apply_changes;
 

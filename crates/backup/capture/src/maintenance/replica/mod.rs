@@ -14,18 +14,18 @@ pub(crate) mod transfer;
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::holds::Label;
-use eyrie_archive::limits::RECORD_BYTES_MAX;
-use eyrie_archive::record::{Migrated, Opened};
-use eyrie_archive::replica::{self, Unusable};
-use eyrie_archive::{Catalog, Cause, Policy, Reading, RecordBody, names};
+use eyrie_archive::archive::catalog::{self, OpenOptions, Writer, is_guest};
+use eyrie_archive::archive::running_backup::is_active;
+use eyrie_archive::archive::traces;
+use eyrie_archive::config::Config;
+use eyrie_archive::{Archive, Error, ErrorKind, Result, Unguarded, progress};
+use eyrie_catalog::holds::Label;
+use eyrie_catalog::limits::RECORD_BYTES_MAX;
+use eyrie_catalog::record::{Migrated, Opened};
+use eyrie_catalog::replica::{self, Unusable};
+use eyrie_catalog::{Catalog, Cause, Policy, Reading, RecordBody, names};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::archive::catalog::{self, OpenOptions, Writer, is_guest};
-use eyrie_repository::archive::running_backup::is_active;
-use eyrie_repository::archive::traces;
-use eyrie_repository::config::Config;
-use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded, progress};
 use eyrie_text::{advice, command, command_name};
 use serde::Serialize;
 

@@ -6,16 +6,16 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use eyrie_archive::Entry;
-use eyrie_archive::names::{self, PackId};
-use eyrie_archive::packs::pack_of;
-use eyrie_archive::record::Stored;
-use eyrie_archive::replica::ObjectCopy;
+use eyrie_archive::archive::download;
+use eyrie_archive::archive::index::is_damage;
+use eyrie_archive::archive::pack::{PackWriter, decode_contents};
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_catalog::Entry;
+use eyrie_catalog::names::{self, PackId};
+use eyrie_catalog::packs::pack_of;
+use eyrie_catalog::record::Stored;
+use eyrie_catalog::replica::ObjectCopy;
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_repository::archive::download;
-use eyrie_repository::archive::index::is_damage;
-use eyrie_repository::archive::pack::{PackWriter, decode_contents};
-use eyrie_repository::{Error, ErrorKind, Result};
 
 use super::transfer::Transfer;
 use crate::limits::PACK_FILE_LEN_MAX;

@@ -2,20 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_archive::catalog::Piece;
-use eyrie_archive::record::CopiedItem;
-use eyrie_archive::replica::{
+use eyrie_archive::archive::catalog::Writer;
+use eyrie_archive::archive::index::{read_index, rebuild, store_sorted};
+use eyrie_archive::archive::key_rings;
+use eyrie_archive::{Archive, Error, ErrorKind, Result, Unguarded, progress};
+use eyrie_catalog::catalog::Piece;
+use eyrie_catalog::record::CopiedItem;
+use eyrie_catalog::replica::{
     self, FileChanges, FileCopy, MetadataPlan, ObjectChanges, ObjectCopies, ObjectScope, Unusable,
 };
-use eyrie_archive::retention::Kept;
-use eyrie_archive::{Catalog, SourcePath, StoredPath, names};
+use eyrie_catalog::retention::Kept;
+use eyrie_catalog::{Catalog, SourcePath, StoredPath, names};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_paged::{PagedList, PagedSet, Sorter};
-use eyrie_repository::archive::catalog::Writer;
-use eyrie_repository::archive::index::{read_index, rebuild, store_sorted};
-use eyrie_repository::archive::key_rings;
-use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded, progress};
 use futures::{StreamExt, TryStreamExt};
 
 use super::cached_index::{CachedIndex, index_files};
@@ -201,7 +201,7 @@ impl Round<'_> {
             return Ok(false);
         }
         let index = read_index(self.origin.bucket(), &now).await?;
-        let stored = |index: &eyrie_archive::Index, path: &StoredPath, source| {
+        let stored = |index: &eyrie_catalog::Index, path: &StoredPath, source| {
             index.versions(source).map(|entry| entry.stored.clone()).find(|stored| stored.path == *path)
         };
         let planned = &self.objects.theirs.index;

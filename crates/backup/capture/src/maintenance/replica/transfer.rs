@@ -1,12 +1,12 @@
 //! Copies stored files and packed objects between archives, byte for byte.
 
-use eyrie_archive::packs::{each_pack, pack_of};
-use eyrie_archive::record::Stored;
-use eyrie_archive::replica::{FileCopy, ObjectCopies, ObjectCopy};
+use eyrie_archive::archive::download::{self, Check};
+use eyrie_archive::archive::index::is_damage;
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_catalog::packs::{each_pack, pack_of};
+use eyrie_catalog::record::Stored;
+use eyrie_catalog::replica::{FileCopy, ObjectCopies, ObjectCopy};
 use eyrie_object_storage::bucket::{Bucket, ByteRange, Purpose};
-use eyrie_repository::archive::download::{self, Check};
-use eyrie_repository::archive::index::is_damage;
-use eyrie_repository::{Error, ErrorKind, Result};
 use futures::{StreamExt, TryStreamExt};
 
 use super::pack_transfer::transfer_pack;

@@ -5,14 +5,14 @@
 
 use std::time::{Duration, Instant};
 
-use eyrie_archive::limits::FORMAT;
-use eyrie_archive::{Sha256, WriterId};
+use eyrie_archive::archive::catalog::{self, is_dead};
+use eyrie_archive::archive::running_backup::FOLDER;
+use eyrie_archive::findings::Remedy;
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_catalog::limits::FORMAT;
+use eyrie_catalog::{Sha256, WriterId};
 use eyrie_object_storage::bucket::{Bucket, Created};
 use eyrie_object_storage::ids;
-use eyrie_repository::archive::catalog::{self, is_dead};
-use eyrie_repository::archive::running_backup::FOLDER;
-use eyrie_repository::findings::Remedy;
-use eyrie_repository::{Error, ErrorKind, Result};
 use eyrie_text::{Advice, add_typed_flags, remove_typed_flags};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -170,7 +170,7 @@ fn describe_failure(error: &Error) -> Response {
     Response::Failed { what: error.what(), next: error.next_step(), remedy: json!(find_advice(error)) }
 }
 
-/// The advice for a response. `None` if it is only text, which may have commands, as in errors of `eyrie_archive`.
+/// The advice for a response. `None` if it is only text, which may have commands, as in errors of `eyrie_catalog`.
 pub(crate) fn find_advice(error: &Error) -> Option<Advice> {
     match error.remedy() {
         Remedy::Step(_) => None,

@@ -10,14 +10,14 @@ pub(crate) mod files;
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::retention::check_forget;
-use eyrie_archive::{Catalog, Policy, RecordBody, WriterId};
+use eyrie_archive::archive::catalog::{Writer, is_dead, is_guest};
+use eyrie_archive::archive::index::rebuild::Rebuilt;
+use eyrie_archive::archive::running_backup::is_active;
+use eyrie_archive::limits::WRITER_QUIET;
+use eyrie_archive::{Archive, Error, ErrorKind, Result, Unguarded};
 use eyrie_basics::UnixMillis;
-use eyrie_repository::archive::catalog::{Writer, is_dead, is_guest};
-use eyrie_repository::archive::index::rebuild::Rebuilt;
-use eyrie_repository::archive::running_backup::is_active;
-use eyrie_repository::limits::WRITER_QUIET;
-use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
+use eyrie_catalog::retention::check_forget;
+use eyrie_catalog::{Catalog, Policy, RecordBody, WriterId};
 use serde::{Deserialize, Serialize};
 
 use self::files::Delivery;
@@ -88,7 +88,7 @@ pub async fn append_results(writer: &mut Writer, records: Vec<RecordBody>) -> Re
 
 /// The catalog may have changed since the command read it. A rejection does not end a running backup.
 fn still_applies(catalog: &Catalog, record: &RecordBody) -> Result<bool> {
-    let rejected = |error: eyrie_archive::Error| {
+    let rejected = |error: eyrie_catalog::Error| {
         let mut error = Error::from(error);
         error.kind = ErrorKind::RecordRejected;
         error

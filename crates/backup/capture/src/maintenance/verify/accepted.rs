@@ -1,8 +1,8 @@
 //! Lost records that the user has accepted are no longer damage: nothing can repair them, and nothing needs them.
 
-use eyrie_archive::{Catalog, Damage, RecordBody, Seq};
-use eyrie_repository::archive::catalog::read_record;
-use eyrie_repository::{Archive, Result, Unguarded};
+use eyrie_archive::archive::catalog::read_record;
+use eyrie_archive::{Archive, Result, Unguarded};
+use eyrie_catalog::{Catalog, Damage, RecordBody, Seq};
 
 /// The damage without those records. A writer notes them in its first record, and writes a checkpoint next.
 ///

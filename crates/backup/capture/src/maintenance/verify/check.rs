@@ -1,15 +1,15 @@
 //! Checks each file: whether it exists, with the recorded length and content.
 
-use eyrie_archive::packs::{each_pack, pack_of};
-use eyrie_archive::record::Stored;
-use eyrie_archive::verify::{Check, Listing, VerifyPlan};
-use eyrie_archive::{Catalog, FileHash, Index, names};
+use eyrie_archive::archive::download;
+use eyrie_archive::archive::index::{is_damage, read_lines};
+use eyrie_archive::progress::{Event, Reporter};
+use eyrie_archive::{Archive, Error, ErrorKind, Result, Unguarded};
+use eyrie_catalog::packs::{each_pack, pack_of};
+use eyrie_catalog::record::Stored;
+use eyrie_catalog::verify::{Check, Listing, VerifyPlan};
+use eyrie_catalog::{Catalog, FileHash, Index, names};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{Bucket, ByteRange, Hash, Purpose};
-use eyrie_repository::archive::download;
-use eyrie_repository::archive::index::{is_damage, read_lines};
-use eyrie_repository::progress::{Event, Reporter};
-use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
 use futures::{StreamExt, TryStreamExt};
 
 use super::findings::Findings;

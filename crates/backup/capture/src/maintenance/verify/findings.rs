@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eyrie_archive::names::PackId;
-use eyrie_archive::packs::packs_in_use;
-use eyrie_archive::record::Stored;
-use eyrie_archive::verify::{Check, Part, VerifyPlan};
-use eyrie_archive::{FileHash, Index, StoredPath};
+use eyrie_archive::Result;
+use eyrie_archive::archive::download::FROZEN;
+use eyrie_catalog::names::PackId;
+use eyrie_catalog::packs::packs_in_use;
+use eyrie_catalog::record::Stored;
+use eyrie_catalog::verify::{Check, Part, VerifyPlan};
+use eyrie_catalog::{FileHash, Index, StoredPath};
 use eyrie_paged::PagedList;
-use eyrie_repository::Result;
-use eyrie_repository::archive::download::FROZEN;
 
 use super::check::CheckResult;
 use crate::limits::FINDINGS_LISTED_MAX;

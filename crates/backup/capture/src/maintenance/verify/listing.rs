@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_archive::names;
-use eyrie_archive::verify::Listing;
+use eyrie_archive::Result;
+use eyrie_catalog::names;
+use eyrie_catalog::verify::Listing;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::Sorter;
-use eyrie_repository::Result;
 use futures::StreamExt;
 
 use crate::maintenance::compute;

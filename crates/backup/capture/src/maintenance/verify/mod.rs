@@ -22,14 +22,14 @@ pub mod slices;
 use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::record::{Depth, Verified};
-use eyrie_archive::verify::{Coverage, Listing, VerifyPlan, verify_plan};
-use eyrie_archive::{Catalog, Damage, Index, Reading, Seq, StoredPath};
+use eyrie_archive::archive::index::dependent_revisions;
+use eyrie_archive::archive::key_rings;
+use eyrie_archive::progress::Reporter;
+use eyrie_archive::{Archive, Result, Unguarded};
+use eyrie_catalog::record::{Depth, Verified};
+use eyrie_catalog::verify::{Coverage, Listing, VerifyPlan, verify_plan};
+use eyrie_catalog::{Catalog, Damage, Index, Reading, Seq, StoredPath};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_repository::archive::index::dependent_revisions;
-use eyrie_repository::archive::key_rings;
-use eyrie_repository::progress::Reporter;
-use eyrie_repository::{Archive, Result, Unguarded};
 
 pub use self::check::find_damage;
 use self::findings::Findings;

@@ -1,11 +1,11 @@
 //! Checks the objects of one pack, and its table of contents, with one request.
 
 use bytes::Bytes;
-use eyrie_archive::names::{self, PackId};
-use eyrie_archive::record::Stored;
-use eyrie_archive::verify::Check;
+use eyrie_archive::Result;
+use eyrie_catalog::names::{self, PackId};
+use eyrie_catalog::record::Stored;
+use eyrie_catalog::verify::Check;
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_repository::Result;
 
 use super::check::{CheckResult, failed};
 use crate::maintenance::compute;

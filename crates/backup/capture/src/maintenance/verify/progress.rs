@@ -3,14 +3,14 @@
 
 use std::path::PathBuf;
 
-use eyrie_archive::limits::RECORD_BYTES_MAX;
-use eyrie_archive::verify::PassProgress;
-use eyrie_archive::{Catalog, Sha256, names};
+use eyrie_archive::Result;
+use eyrie_archive::archive::catalog::read_file;
+use eyrie_archive::archive::state_file;
 use eyrie_basics::UnixMillis;
+use eyrie_catalog::limits::RECORD_BYTES_MAX;
+use eyrie_catalog::verify::PassProgress;
+use eyrie_catalog::{Catalog, Sha256, names};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_repository::Result;
-use eyrie_repository::archive::catalog::read_file;
-use eyrie_repository::archive::state_file;
 use serde::{Deserialize, Serialize};
 
 use crate::limits::PASS_PAUSE_MAX_MS;

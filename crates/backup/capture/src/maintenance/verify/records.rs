@@ -8,13 +8,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use eyrie_archive::catalog::is_history_file;
-use eyrie_archive::limits::{HISTORY_FILE_BYTES_MAX, RECORD_BYTES_MAX};
-use eyrie_archive::record::Stored;
-use eyrie_archive::{Catalog, Damage, Link, Record, RecordBody, Seq, StoredPath, codec, names};
+use eyrie_archive::Result;
+use eyrie_archive::archive::catalog::{read_file, read_record};
+use eyrie_catalog::catalog::is_history_file;
+use eyrie_catalog::limits::{HISTORY_FILE_BYTES_MAX, RECORD_BYTES_MAX};
+use eyrie_catalog::record::Stored;
+use eyrie_catalog::{Catalog, Damage, Link, Record, RecordBody, Seq, StoredPath, codec, names};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_repository::Result;
-use eyrie_repository::archive::catalog::{read_file, read_record};
 use futures::StreamExt;
 
 use super::check::{CheckResult, read};

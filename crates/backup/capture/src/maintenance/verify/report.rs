@@ -1,15 +1,15 @@
 //! The report of a verification, machine-readable and as text.
 
-use eyrie_archive::assessment::{DamagedFiles, Evidence, EvidenceDepth, Finding as OpenFinding};
-use eyrie_archive::index::ReferencedRange;
-use eyrie_archive::names::{self, PackId};
-use eyrie_archive::record::{Depth, Verified};
-use eyrie_archive::verify::{Check, Loss, Part, VerifyPlan, loss, lost_metadata};
-use eyrie_archive::{
+use eyrie_archive::wording::plural;
+use eyrie_catalog::assessment::{DamagedFiles, Evidence, EvidenceDepth, Finding as OpenFinding};
+use eyrie_catalog::index::ReferencedRange;
+use eyrie_catalog::names::{self, PackId};
+use eyrie_catalog::record::{Depth, Verified};
+use eyrie_catalog::verify::{Check, Loss, Part, VerifyPlan, loss, lost_metadata};
+use eyrie_catalog::{
     ArchiveId, Catalog, Cause, Damage, Link, MissingData, RecordBody, Revision, RevisionRange, Seq, StoredPath, Verdict,
 };
 use eyrie_paged::PagedList;
-use eyrie_repository::wording::plural;
 use serde::Serialize;
 
 use super::findings::Findings;
@@ -311,7 +311,7 @@ impl Report {
             .collect();
     }
 
-    pub(super) fn add_key_files(&mut self, findings: Vec<(String, eyrie_repository::Result<&str>)>) {
+    pub(super) fn add_key_files(&mut self, findings: Vec<(String, eyrie_archive::Result<&str>)>) {
         for (name, finding) in findings {
             match finding {
                 Ok(what) => {

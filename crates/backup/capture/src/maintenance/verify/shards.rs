@@ -6,15 +6,15 @@
 //! The shards record nothing. The final step reads what they found damaged again, so its report is an ordinary one.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::limits::RECORD_BYTES_MAX;
-use eyrie_archive::record::Depth;
-use eyrie_archive::verify::{Coverage, ShardResult, ShardsDone};
-use eyrie_archive::{Catalog, Sha256, Shard, names};
+use eyrie_archive::archive::catalog;
+use eyrie_archive::progress::Reporter;
+use eyrie_archive::{Archive, Error, ErrorKind, Result, Unguarded};
 use eyrie_basics::UnixMillis;
+use eyrie_catalog::limits::RECORD_BYTES_MAX;
+use eyrie_catalog::record::Depth;
+use eyrie_catalog::verify::{Coverage, ShardResult, ShardsDone};
+use eyrie_catalog::{Catalog, Sha256, Shard, names};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_repository::archive::catalog;
-use eyrie_repository::progress::Reporter;
-use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
 use eyrie_text::{advice, command};
 
 use super::{CheckDepth, Report, verify_state};

@@ -12,14 +12,14 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::packs::pack_of;
-use eyrie_archive::verify::{Check, Coverage, PassProgress, Position, file_of};
-use eyrie_archive::{Catalog, Index, StoredPath, names};
+use eyrie_archive::archive::index::read_index;
+use eyrie_archive::progress::{Event, Reporter};
+use eyrie_archive::{Archive, ErrorKind, Result, Unguarded};
 use eyrie_basics::UnixMillis;
+use eyrie_catalog::packs::pack_of;
+use eyrie_catalog::verify::{Check, Coverage, PassProgress, Position, file_of};
+use eyrie_catalog::{Catalog, Index, StoredPath, names};
 use eyrie_object_storage::bucket::{Bucket, Purpose};
-use eyrie_repository::archive::index::read_index;
-use eyrie_repository::progress::{Event, Reporter};
-use eyrie_repository::{Archive, ErrorKind, Result, Unguarded};
 use futures::StreamExt;
 use tokio::sync::Semaphore;
 
@@ -310,8 +310,8 @@ async fn leave_out_expired(archive: &Archive, files: BTreeSet<StoredPath>) -> Re
 
 #[cfg(test)]
 mod tests {
-    use eyrie_archive::record::{Opened, Source};
-    use eyrie_archive::{ArchiveId, WriterId};
+    use eyrie_catalog::record::{Opened, Source};
+    use eyrie_catalog::{ArchiveId, WriterId};
 
     use super::*;
     use crate::limits::PASS_PAUSE_MAX_MS;

@@ -5,14 +5,14 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_archive::names::PackId;
-use eyrie_archive::packs::pack_of;
-use eyrie_archive::receipts::ShardCopy;
-use eyrie_archive::{Catalog, Revision, names};
+use eyrie_archive::progress::{Event, Reporter};
+use eyrie_archive::{ErrorKind, Result};
+use eyrie_catalog::names::PackId;
+use eyrie_catalog::packs::pack_of;
+use eyrie_catalog::receipts::ShardCopy;
+use eyrie_catalog::{Catalog, Revision, names};
 use eyrie_object_storage as storage;
 use eyrie_paged::{PagedMap, Sorter};
-use eyrie_repository::progress::{Event, Reporter};
-use eyrie_repository::{ErrorKind, Result};
 use eyrie_text::{byte_size, command, plural};
 use serde::Serialize;
 use tokio::task::spawn_blocking;

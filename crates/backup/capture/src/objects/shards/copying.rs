@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use eyrie_archive::receipts::{ListedFile, Receipt, ShardCopy};
-use eyrie_archive::{Index, Shard};
-use eyrie_milvus::References;
+use eyrie_archive::archive::pack::PackWriter;
+use eyrie_archive::milvus_bucket::MilvusBucket;
+use eyrie_archive::progress::{Count, Event, Reporter};
+use eyrie_archive::{Archive, Error, ErrorKind, Result, Unguarded};
+use eyrie_catalog::receipts::{ListedFile, Receipt, ShardCopy};
+use eyrie_catalog::{Index, Shard};
+use eyrie_milvus_formats::References;
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_paged::PagedList;
-use eyrie_repository::archive::pack::PackWriter;
-use eyrie_repository::milvus_bucket::MilvusBucket;
-use eyrie_repository::progress::{Count, Event, Reporter};
-use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;

@@ -12,13 +12,13 @@ mod copying;
 mod receipts;
 mod share;
 
-use eyrie_archive::Catalog;
-use eyrie_archive::receipts::has_first_backup;
+use eyrie_archive::archive::{catalog, traces};
+use eyrie_archive::findings::Remedy;
+use eyrie_archive::{Archive, Error, ErrorKind, Result, Unguarded};
+use eyrie_catalog::Catalog;
+use eyrie_catalog::receipts::has_first_backup;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
-use eyrie_repository::archive::{catalog, traces};
-use eyrie_repository::findings::Remedy;
-use eyrie_repository::{Archive, Error, ErrorKind, Result, Unguarded};
 
 pub use self::adoption::AdoptionSummary;
 pub(crate) use self::copying::ShardJob;

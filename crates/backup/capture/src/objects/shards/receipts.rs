@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::time::UNIX_EPOCH;
 
-use eyrie_archive::receipts::{ListedFile, Receipt, ReceiptName, ShardCopy};
-use eyrie_archive::{Shard, names};
+use eyrie_archive::archive::catalog;
+use eyrie_archive::archive::index::is_damage;
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_catalog::receipts::{ListedFile, Receipt, ReceiptName, ShardCopy};
+use eyrie_catalog::{Shard, names};
 use eyrie_object_storage::bucket::{Bucket, Stat};
 use eyrie_object_storage::ids;
 use eyrie_paged::{PagedList, PagedMap, Sorter};
-use eyrie_repository::archive::catalog;
-use eyrie_repository::archive::index::is_damage;
-use eyrie_repository::{Error, ErrorKind, Result};
 use futures::{StreamExt, TryStreamExt};
 use tokio::task::spawn_blocking;
 

@@ -1,8 +1,8 @@
 //! Selects the objects of one shard. Shards read different revisions, so an object's shard depends only on its name.
 
-use eyrie_archive::Shard;
-use eyrie_milvus::object::is_written_again;
-use eyrie_milvus::{ObjectName, ObjectRef, References};
+use eyrie_catalog::Shard;
+use eyrie_milvus_formats::object::is_written_again;
+use eyrie_milvus_formats::{ObjectName, ObjectRef, References};
 use eyrie_paged::{PagedMap, Sorter};
 
 /// The objects of a shard that never change, by path, and whether a restore needs each. The files that only a document

@@ -1,7 +1,7 @@
 //! The decisions that the tracker returns: what to copy, what to update in the index, and what is missing.
 
-use eyrie_archive::names::Version;
-use eyrie_archive::{FileHash, Revision};
+use eyrie_catalog::names::Version;
+use eyrie_catalog::{FileHash, Revision};
 
 /// An object to copy.
 #[derive(Debug, Clone, PartialEq, Eq)]

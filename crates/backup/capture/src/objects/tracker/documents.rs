@@ -1,8 +1,8 @@
 //! Documents: objects that list other objects, which are then copied as if the metadata referenced them.
 
-use eyrie_archive::Revision;
-use eyrie_milvus::object::may_change;
-use eyrie_milvus::{LossImpact, ObjectName, ObjectRef};
+use eyrie_catalog::Revision;
+use eyrie_milvus_formats::object::may_change;
+use eyrie_milvus_formats::{LossImpact, ObjectName, ObjectRef};
 
 use super::holes::UnnamedKind;
 use super::{IndexUpdate, ObjectTracker, PendingObject, State};

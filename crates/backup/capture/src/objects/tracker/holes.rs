@@ -4,11 +4,11 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_archive::limits::NAMED_MAX;
-use eyrie_archive::record::{HoleCause, HoleFound, MissingObject};
-use eyrie_archive::{Revision, Seq, SourcePath};
-use eyrie_milvus::object::is_written_again;
-use eyrie_repository::archive::cut_files::names_existing_files;
+use eyrie_archive::archive::cut_files::names_existing_files;
+use eyrie_catalog::limits::NAMED_MAX;
+use eyrie_catalog::record::{HoleCause, HoleFound, MissingObject};
+use eyrie_catalog::{Revision, Seq, SourcePath};
+use eyrie_milvus_formats::object::is_written_again;
 
 use crate::limits::HOLE_RECORDS_MAX;
 

@@ -1,16 +1,16 @@
 //! The archive's object index, prepared for the tracker.
 
-use eyrie_archive::index::Proof;
-use eyrie_archive::names::Version;
-use eyrie_archive::record::HoleFound;
-use eyrie_archive::{
+use eyrie_archive::archive::cut_files::{SuspectFiles, names_existing_files};
+use eyrie_archive::archive::zeroed_logs::is_zeroed_log;
+use eyrie_catalog::index::Proof;
+use eyrie_catalog::names::Version;
+use eyrie_catalog::record::HoleFound;
+use eyrie_catalog::{
     Catalog, Entry, FileHash, Index, ReferencedRange, Revision, Seq, SourcePath, StoredPath, TimelineId,
 };
-use eyrie_milvus::object::is_written_again;
-use eyrie_milvus::rebuild::is_derived;
+use eyrie_milvus_formats::object::is_written_again;
+use eyrie_milvus_formats::rebuild::is_derived;
 use eyrie_paged::PagedMap;
-use eyrie_repository::archive::cut_files::{SuspectFiles, names_existing_files};
-use eyrie_repository::archive::zeroed_logs::is_zeroed_log;
 use serde::{Deserialize, Serialize};
 
 use super::holes::Absences;

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_archive::Revision;
-use eyrie_archive::record::{Collection, EXISTS_CAUSE, HoleCause, MissingObject};
-use eyrie_milvus::object::is_written_again;
-use eyrie_milvus::rebuild::is_derived;
-use eyrie_milvus::{LossImpact, ObjectName, References};
+use eyrie_catalog::Revision;
+use eyrie_catalog::record::{Collection, EXISTS_CAUSE, HoleCause, MissingObject};
+use eyrie_milvus_formats::object::is_written_again;
+use eyrie_milvus_formats::rebuild::is_derived;
+use eyrie_milvus_formats::{LossImpact, ObjectName, References};
 
 use super::holes::{Absence, Absences, Unnamed, UnnamedKind};
 use super::{Content, History};
@@ -319,7 +319,7 @@ impl Miss {
 
 #[cfg(test)]
 mod tests {
-    use eyrie_archive::TimelineId;
+    use eyrie_catalog::TimelineId;
 
     use super::super::known::{Known, Recorded};
     use super::*;

@@ -33,9 +33,9 @@ mod unexplained;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use eyrie_archive::{Revision, TimelineId};
-use eyrie_milvus::object::is_written_again;
-use eyrie_milvus::{LossImpact, ObjectRef, References};
+use eyrie_catalog::{Revision, TimelineId};
+use eyrie_milvus_formats::object::is_written_again;
+use eyrie_milvus_formats::{LossImpact, ObjectRef, References};
 use eyrie_paged::{PagedMap, PagedSet};
 
 pub use self::decisions::{Before, History, Wanted, What};

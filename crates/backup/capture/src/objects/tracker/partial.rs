@@ -4,9 +4,9 @@
 //! only needed when a revision touches it. Later, all other objects are compared with the index, a few at a time; the
 //! result is that of a tracker that knew the index from the start.
 
-use eyrie_archive::{Catalog, Index, Revision};
-use eyrie_milvus::ids::TaskId;
-use eyrie_milvus::{DroppedInUse, LossImpact, ObjectName, ObjectRef, References};
+use eyrie_catalog::{Catalog, Index, Revision};
+use eyrie_milvus_formats::ids::TaskId;
+use eyrie_milvus_formats::{DroppedInUse, LossImpact, ObjectName, ObjectRef, References};
 use eyrie_paged::PagedSet;
 
 use super::known::Basis;

@@ -1,10 +1,10 @@
 //! Objects that are requested and not recorded yet, and the revisions that wait for them.
 
-use eyrie_archive::Revision;
-use eyrie_archive::names::Version;
-use eyrie_milvus::ObjectName;
-use eyrie_milvus::ids::CollectionId;
-use eyrie_milvus::object::is_written_again;
+use eyrie_catalog::Revision;
+use eyrie_catalog::names::Version;
+use eyrie_milvus_formats::ObjectName;
+use eyrie_milvus_formats::ids::CollectionId;
+use eyrie_milvus_formats::object::is_written_again;
 use serde::{Deserialize, Serialize};
 
 use super::{Before, Content, MISSES_UNTIL_LOST, ObjectTracker, Wanted, What};

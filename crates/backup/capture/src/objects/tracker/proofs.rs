@@ -1,6 +1,6 @@
 //! Which objects may be compared by their proofs, and which have none.
 
-use eyrie_milvus::object::is_written_again;
+use eyrie_milvus_formats::object::is_written_again;
 
 use super::{Content, ObjectTracker};
 use crate::limits::{PIECE_OBJECTS_MAX, PROVING_BATCH_BYTES};

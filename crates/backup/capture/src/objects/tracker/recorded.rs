@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_archive::Revision;
-use eyrie_archive::names::{self, PackId};
+use eyrie_catalog::Revision;
+use eyrie_catalog::names::{self, PackId};
 use eyrie_paged::PagedMap;
 
 use super::known::Recorded;

@@ -1,9 +1,9 @@
 //! Processes a revision in two steps: what it does to the references, and then what follows for the objects. In between,
 //! a tracker that has not read the whole index can look up the objects in question.
 
-use eyrie_archive::Revision;
-use eyrie_milvus::{LossImpact, ObjectName};
-use eyrie_repository::change::RevisionChanges;
+use eyrie_archive::change::RevisionChanges;
+use eyrie_catalog::Revision;
+use eyrie_milvus_formats::{LossImpact, ObjectName};
 
 use super::ObjectTracker;
 use crate::limits::ABSENCES_CHECKED_ALWAYS;

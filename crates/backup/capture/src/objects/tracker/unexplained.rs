@@ -3,8 +3,8 @@
 //! They are found by a listing. Milvus writes an object before the key that names it, so a listing that begins after a
 //! revision has everything that the revision needs. The revision waits for that listing, and for its copies.
 
-use eyrie_archive::Revision;
-use eyrie_milvus::{LossImpact, ObjectClass, ObjectName, ObjectRef, References};
+use eyrie_catalog::Revision;
+use eyrie_milvus_formats::{LossImpact, ObjectClass, ObjectName, ObjectRef, References};
 use eyrie_paged::{PagedMap, PagedSet};
 use serde::{Deserialize, Serialize};
 

@@ -3,14 +3,14 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use eyrie_milvus::comparison::{ArchivedWrites, ComparedFields, Coverage, SampledRow};
-use eyrie_milvus::ids::{HybridTs, PartitionId};
-use eyrie_milvus::logical::meta::{CollectionBackup, SegmentBackup};
-use eyrie_milvus::logical::stored_segments::log_names;
-use eyrie_milvus::logical::{Grouping, layout};
-use eyrie_milvus::salvage::PrimaryKey;
-use eyrie_milvus::salvage::schema::TIME_FIELD;
-use eyrie_repository::{Error, HeldFiles, Result};
+use eyrie_archive::{Error, HeldFiles, Result};
+use eyrie_milvus_formats::comparison::{ArchivedWrites, ComparedFields, Coverage, SampledRow};
+use eyrie_milvus_formats::ids::{HybridTs, PartitionId};
+use eyrie_milvus_formats::logical::meta::{CollectionBackup, SegmentBackup};
+use eyrie_milvus_formats::logical::stored_segments::log_names;
+use eyrie_milvus_formats::logical::{Grouping, layout};
+use eyrie_milvus_formats::salvage::PrimaryKey;
+use eyrie_milvus_formats::salvage::schema::TIME_FIELD;
 
 use super::obstacle;
 use super::turn::{Budget, CountCost, Extent};

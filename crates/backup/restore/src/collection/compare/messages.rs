@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_archive::UnixMillis;
-use eyrie_milvus::comparison::{ArchivedWrites, ComparedFields, Coverage, SampledRow};
-use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::logical::meta::CollectionBackup;
-use eyrie_milvus::salvage::PrimaryKey;
-use eyrie_milvus::wal::{Body, LogMessage, LogPositions, Replay, Shard};
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_archive::{Archive, Error, ErrorKind, Result};
+use eyrie_catalog::UnixMillis;
+use eyrie_milvus_formats::comparison::{ArchivedWrites, ComparedFields, Coverage, SampledRow};
+use eyrie_milvus_formats::ids::HybridTs;
+use eyrie_milvus_formats::logical::meta::CollectionBackup;
+use eyrie_milvus_formats::salvage::PrimaryKey;
+use eyrie_milvus_formats::wal::{Body, LogMessage, LogPositions, Replay, Shard};
 
 use super::obstacle;
 use super::turn::Budget;

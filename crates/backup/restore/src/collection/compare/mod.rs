@@ -20,17 +20,17 @@ mod turn;
 use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::record::ComparisonTurn;
-use eyrie_archive::{Catalog, Scope};
-use eyrie_milvus::ids::CollectionId;
-use eyrie_milvus::logical::is_load_wanted;
-use eyrie_milvus_backup::{Milvus, Version};
+use eyrie_archive::archive::running_backup::is_backup_running;
+use eyrie_archive::archive::setup::Setup;
+use eyrie_archive::config::Config;
+use eyrie_archive::{Archive, Error, ErrorKind, RequestedPoint, Result};
+use eyrie_catalog::record::ComparisonTurn;
+use eyrie_catalog::{Catalog, Scope};
+use eyrie_milvus_formats::ids::CollectionId;
+use eyrie_milvus_formats::logical::is_load_wanted;
+use eyrie_milvus_logical::{Milvus, Version};
 use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::archive::running_backup::is_backup_running;
-use eyrie_repository::archive::setup::Setup;
-use eyrie_repository::config::Config;
-use eyrie_repository::{Archive, Error, ErrorKind, RequestedPoint, Result};
 
 pub use self::report::{CollectionComparison, ComparedRows, ComparisonOutcome, ComparisonReport, describe_unresolved};
 use self::session::{ComparisonSession, ask};

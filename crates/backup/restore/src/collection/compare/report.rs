@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use eyrie_archive::record::ComparisonTurn;
-use eyrie_milvus::comparison::Judgement;
+use eyrie_catalog::record::ComparisonTurn;
+use eyrie_milvus_formats::comparison::Judgement;
 use eyrie_text::{byte_size, command, plural, printable};
 use serde::Serialize;
 

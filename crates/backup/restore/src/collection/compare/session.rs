@@ -1,17 +1,17 @@
 //! Compares one collection: asks Milvus, waits for the row log, and rules out harmless causes of a difference.
 
-use eyrie_archive::PointInTime;
-use eyrie_milvus::comparison::{ComparedFields, Expiry, Judgement, MilvusAnswer, SampledRow, judge};
-use eyrie_milvus::ids::CollectionId;
-use eyrie_milvus::logical::is_load_wanted;
-use eyrie_milvus::logical::meta::CollectionBackup;
-use eyrie_milvus::undo::{find_backfill_target, find_import_target};
-use eyrie_milvus::{Key, Roots};
-use eyrie_milvus_backup::client::flush::collection_id;
-use eyrie_milvus_backup::client::queries::QueryTarget;
-use eyrie_milvus_backup::{Milvus, Version};
-use eyrie_repository::archive::archive_reader::KeySpace;
-use eyrie_repository::{HeldFiles, Result};
+use eyrie_archive::archive::archive_reader::KeySpace;
+use eyrie_archive::{HeldFiles, Result};
+use eyrie_catalog::PointInTime;
+use eyrie_milvus_formats::comparison::{ComparedFields, Expiry, Judgement, MilvusAnswer, SampledRow, judge};
+use eyrie_milvus_formats::ids::CollectionId;
+use eyrie_milvus_formats::logical::is_load_wanted;
+use eyrie_milvus_formats::logical::meta::CollectionBackup;
+use eyrie_milvus_formats::undo::{find_backfill_target, find_import_target};
+use eyrie_milvus_formats::{Key, Roots};
+use eyrie_milvus_logical::client::flush::collection_id;
+use eyrie_milvus_logical::client::queries::QueryTarget;
+use eyrie_milvus_logical::{Milvus, Version};
 
 use super::binlogs::BinlogReader;
 use super::messages::MessageReader;
@@ -148,10 +148,10 @@ pub(super) fn conclude(
 }
 
 /// Limits the time of a call. The advice of its error is about `backup.yaml`, and is dropped.
-pub(super) async fn ask<T>(call: impl Future<Output = eyrie_milvus_backup::Result<T>>) -> Result<T> {
+pub(super) async fn ask<T>(call: impl Future<Output = eyrie_milvus_logical::Result<T>>) -> Result<T> {
     match tokio::time::timeout(COMPARISON_CALL_LIMIT, call).await {
         Ok(Ok(response)) => Ok(response),
-        Ok(Err(error)) if error.kind == eyrie_milvus_backup::ErrorKind::Denied => {
+        Ok(Err(error)) if error.kind == eyrie_milvus_logical::ErrorKind::Denied => {
             Err(obstacle(format!("{}; set `milvus.user` to a user with permission to query", error.line())))
         }
         Ok(Err(error)) => Err(obstacle(error.line())),

@@ -1,6 +1,6 @@
 //! The turn, the budget, and what is reported.
 
-use eyrie_milvus::comparison::Judgement;
+use eyrie_milvus_formats::comparison::Judgement;
 use eyrie_test_support::{assert_says, phrase};
 
 use super::session::{Circumstances, conclude};

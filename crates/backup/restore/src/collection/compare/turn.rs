@@ -1,6 +1,6 @@
 //! Decides which collections a drill compares, and how much of each it reads. Does no I/O.
 
-use eyrie_archive::record::ComparisonTurn;
+use eyrie_catalog::record::ComparisonTurn;
 
 use super::ComparisonOutcome;
 use crate::limits::{COMPARED_WRITES_MIN, COMPARISON_BUDGET_PER_WRITE};

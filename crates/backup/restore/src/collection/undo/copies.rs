@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 
-use eyrie_milvus::ids::{HybridTs, PartitionId};
-use eyrie_milvus::salvage::PrimaryKey;
-use eyrie_milvus::undo::{Change, Fate, Step};
-use eyrie_milvus::wal::{Body, LogMessage};
-use eyrie_repository::Result;
+use eyrie_archive::Result;
+use eyrie_milvus_formats::ids::{HybridTs, PartitionId};
+use eyrie_milvus_formats::salvage::PrimaryKey;
+use eyrie_milvus_formats::undo::{Change, Fate, Step};
+use eyrie_milvus_formats::wal::{Body, LogMessage};
 
 use super::ledger::{KeyIndex, Ledger, unreadable};
 use super::row_store::hash;

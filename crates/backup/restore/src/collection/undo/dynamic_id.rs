@@ -1,11 +1,11 @@
 //! Takes the ID of the dynamic field from the archived keys. Milvus hides that field, and the IDs of the others do not
 //! imply it once one of them was dropped.
 
-use eyrie_archive::PointInTime;
-use eyrie_milvus::logical::meta::{CollectionBackup, CollectionSchema};
-use eyrie_milvus::logical::{MAX_FIELD_ID, find_max_field_id};
-use eyrie_milvus_backup::client::rows::LiveCollection;
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_catalog::PointInTime;
+use eyrie_milvus_formats::logical::meta::{CollectionBackup, CollectionSchema};
+use eyrie_milvus_formats::logical::{MAX_FIELD_ID, find_max_field_id};
+use eyrie_milvus_logical::client::rows::LiveCollection;
 use eyrie_text::{advice, command};
 
 use super::super::metadata::Instance;
@@ -41,7 +41,7 @@ fn find_id(archived: &CollectionBackup, max_field_id: i64) -> Option<i64> {
 
 #[cfg(test)]
 mod tests {
-    use eyrie_milvus::logical::meta::KeyValue;
+    use eyrie_milvus_formats::logical::meta::KeyValue;
 
     use super::*;
 

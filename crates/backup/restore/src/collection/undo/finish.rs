@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eyrie_archive::UnixMillis;
-use eyrie_milvus::ids::HybridTs;
-use eyrie_repository::archive::rows::last_of;
-use eyrie_repository::findings::Remedy;
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_archive::archive::rows::last_of;
+use eyrie_archive::findings::Remedy;
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_catalog::UnixMillis;
+use eyrie_milvus_formats::ids::HybridTs;
 use eyrie_text::plural;
 
 use super::other_undos::find_ends;

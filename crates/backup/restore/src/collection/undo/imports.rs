@@ -1,12 +1,12 @@
 //! Refuses an undo after an import or a backfill. Their rows and values are in no message, so they are not known.
 
 use bytes::Bytes;
-use eyrie_archive::PointInTime;
-use eyrie_milvus::ids::{CollectionId, TaskId};
-use eyrie_milvus::undo::{find_backfill_target, find_import_target};
-use eyrie_milvus::{Key, Roots};
-use eyrie_milvus_backup::Version;
-use eyrie_repository::{Archive, Result};
+use eyrie_archive::{Archive, Result};
+use eyrie_catalog::PointInTime;
+use eyrie_milvus_formats::ids::{CollectionId, TaskId};
+use eyrie_milvus_formats::undo::{find_backfill_target, find_import_target};
+use eyrie_milvus_formats::{Key, Roots};
+use eyrie_milvus_logical::Version;
 
 use super::prepare::Session;
 use super::row_log::{RowLogReader, gap};

@@ -7,13 +7,13 @@ use std::fs::{File, TryLockError};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use eyrie_archive::UnixMillis;
+use eyrie_archive::archive::pin::state_folder;
+use eyrie_archive::archive::rows::millis_of;
+use eyrie_archive::config::Config;
+use eyrie_archive::{Archive, Error, ErrorKind, Result};
+use eyrie_catalog::UnixMillis;
 use eyrie_disk::atomic;
-use eyrie_milvus::ids::{CollectionId, HybridTs};
-use eyrie_repository::archive::pin::state_folder;
-use eyrie_repository::archive::rows::millis_of;
-use eyrie_repository::config::Config;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_milvus_formats::ids::{CollectionId, HybridTs};
 use serde::{Deserialize, Serialize};
 
 use super::shared_journals::{self, FOLDER, SharedJournals};

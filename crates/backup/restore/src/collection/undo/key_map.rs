@@ -4,8 +4,8 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-use eyrie_milvus::salvage::PrimaryKey;
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_milvus_formats::salvage::PrimaryKey;
 
 const HEADER: &str = "old_key,new_key";
 /// A generated key is a hybrid timestamp.

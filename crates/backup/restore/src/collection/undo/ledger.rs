@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use eyrie_milvus::ids::{HybridTs, PartitionId};
-use eyrie_milvus::salvage::PrimaryKey;
-use eyrie_milvus::undo::{Change, Fate, KeyHistory, RowLayout, Rules, Step, StoredRow};
-use eyrie_milvus::wal::{Body, LogMessage};
-use eyrie_repository::archive::rows::millis_of;
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_archive::archive::rows::millis_of;
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_milvus_formats::ids::{HybridTs, PartitionId};
+use eyrie_milvus_formats::salvage::PrimaryKey;
+use eyrie_milvus_formats::undo::{Change, Fate, KeyHistory, RowLayout, Rules, Step, StoredRow};
+use eyrie_milvus_formats::wal::{Body, LogMessage};
 
 use super::copies::Copies;
 use super::journal::Intent;
@@ -185,7 +185,7 @@ pub(super) fn hash_write(key: &PrimaryKey, partition: PartitionId, row: Option<S
     hash(&[&key.to_bytes()[..], &partition.0.to_le_bytes(), &digest.to_le_bytes()].concat()).get()
 }
 
-pub(super) fn unreadable(message: &LogMessage<'_>, error: eyrie_milvus::Error) -> Error {
+pub(super) fn unreadable(message: &LogMessage<'_>, error: eyrie_milvus_formats::Error) -> Error {
     Error::new(ErrorKind::NotRestorable, format!("the write at {} cannot be read: {error}", millis_of(message.time)))
         .caused_by(error)
 }

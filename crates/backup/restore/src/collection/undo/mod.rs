@@ -34,8 +34,8 @@ mod unusual;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use eyrie_archive::UnixMillis;
-pub(crate) use eyrie_milvus::undo::Fate;
+use eyrie_catalog::UnixMillis;
+pub(crate) use eyrie_milvus_formats::undo::Fate;
 use serde::Serialize;
 
 pub use self::journal::list_written_seconds;

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use eyrie_archive::UnixMillis;
-use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::undo::{Rules, Undone};
-use eyrie_repository::archive::rows::{last_of, millis_of};
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_archive::archive::rows::{last_of, millis_of};
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_catalog::UnixMillis;
+use eyrie_milvus_formats::ids::HybridTs;
+use eyrie_milvus_formats::undo::{Rules, Undone};
 
 use super::UndoRequest;
 use super::journal::{Journal, Recorded};
@@ -136,7 +136,7 @@ fn write_flags((from_ms, to_ms): (UnixMillis, UnixMillis)) -> String {
 
 #[cfg(test)]
 mod tests {
-    use eyrie_milvus::ids::CollectionId;
+    use eyrie_milvus_formats::ids::CollectionId;
 
     use super::super::journal::Line;
     use super::*;

@@ -4,25 +4,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{PointInTime, Revision, TimelineId, UnixMillis};
-use eyrie_milvus::Roots;
-use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::logical::CollectionName;
-use eyrie_milvus::logical::meta::CollectionSchema;
-use eyrie_milvus::salvage::PrimaryKey;
-use eyrie_milvus::salvage::schema::type_name;
-use eyrie_milvus::undo::{Effect, Fate, RowLayout, Rules};
-use eyrie_milvus::wal::{Body, LogPositions};
-use eyrie_milvus_backup::client::rows::{self, LiveCollection};
-use eyrie_milvus_backup::{Milvus, Version};
+use eyrie_archive::archive::archive_reader::KeySpace;
+use eyrie_archive::archive::pin::state_folder;
+use eyrie_archive::archive::rows::{last_of, millis_of};
+use eyrie_archive::config::Config;
+use eyrie_archive::findings::Remedy;
+use eyrie_archive::limits::MILVUS_CLOCK_LEAD_MAX_MS;
+use eyrie_archive::{Archive, Error, ErrorKind, Result};
+use eyrie_catalog::{PointInTime, Revision, TimelineId, UnixMillis};
+use eyrie_milvus_formats::Roots;
+use eyrie_milvus_formats::ids::HybridTs;
+use eyrie_milvus_formats::logical::CollectionName;
+use eyrie_milvus_formats::logical::meta::CollectionSchema;
+use eyrie_milvus_formats::salvage::PrimaryKey;
+use eyrie_milvus_formats::salvage::schema::type_name;
+use eyrie_milvus_formats::undo::{Effect, Fate, RowLayout, Rules};
+use eyrie_milvus_formats::wal::{Body, LogPositions};
+use eyrie_milvus_logical::client::rows::{self, LiveCollection};
+use eyrie_milvus_logical::{Milvus, Version};
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::archive::archive_reader::KeySpace;
-use eyrie_repository::archive::pin::state_folder;
-use eyrie_repository::archive::rows::{last_of, millis_of};
-use eyrie_repository::config::Config;
-use eyrie_repository::findings::Remedy;
-use eyrie_repository::limits::MILVUS_CLOCK_LEAD_MAX_MS;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
 use eyrie_text::{Advice, advice, command};
 
 use super::super::copy::advise_on_archive;
@@ -193,7 +193,7 @@ impl<'a> Start<'a> {
         let name = parse_name(&request.collection, "default", "--collection")?;
         let milvus = Milvus::connect(&require_address(config)?.connection()?).await.map_err(refuse_connection)?;
         let collection = rows::describe(&milvus, &name).await.map_err(|error| match error.kind {
-            eyrie_milvus_backup::ErrorKind::NotFound => {
+            eyrie_milvus_logical::ErrorKind::NotFound => {
                 Error::new(ErrorKind::Request, format!("Milvus has no collection {name}")).advise(advice!(
                     "pass the collection's current name, as DATABASE.NAME if its database is not `default`. If the \
                      collection was dropped, run `{}`",

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eyrie_archive::UnixMillis;
-use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::wal::Body;
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_catalog::UnixMillis;
+use eyrie_milvus_formats::ids::HybridTs;
+use eyrie_milvus_formats::wal::Body;
 use eyrie_text::plural;
 
 use super::UndoRequest;

@@ -3,17 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use eyrie_archive::record::{RowFile, RowMark};
-use eyrie_archive::{Reading, Revision, TimelineId, UnixMillis};
-use eyrie_message_queue::Message;
-use eyrie_milvus::broadcast::{Broadcast, BroadcastKind};
-use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::wal::{Body, LogMessage, Shard, Transactions, truncates_shard};
-use eyrie_repository::archive::rows::{RowCache, last_of, millis_of};
-use eyrie_repository::archive::running_backup::request_renewal;
-use eyrie_repository::findings::Remedy;
-use eyrie_repository::limits::MILVUS_CLOCK_LEAD_MAX_MS;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
+use eyrie_archive::archive::rows::{RowCache, last_of, millis_of};
+use eyrie_archive::archive::running_backup::request_renewal;
+use eyrie_archive::findings::Remedy;
+use eyrie_archive::limits::MILVUS_CLOCK_LEAD_MAX_MS;
+use eyrie_archive::{Archive, Error, ErrorKind, Result};
+use eyrie_catalog::record::{RowFile, RowMark};
+use eyrie_catalog::{Reading, Revision, TimelineId, UnixMillis};
+use eyrie_milvus_formats::broadcast::{Broadcast, BroadcastKind};
+use eyrie_milvus_formats::ids::HybridTs;
+use eyrie_milvus_formats::wal::{Body, LogMessage, Shard, Transactions, truncates_shard};
+use eyrie_milvus_queues::Message;
 use eyrie_text::command;
 
 use crate::limits::{UNDO_MARK_AGE_MAX_MS, UNDO_POLL, UNDO_SILENCE_MAX, UNDO_WAIT_MAX};

@@ -3,9 +3,9 @@
 use std::num::NonZeroU64;
 use std::path::Path;
 
-use eyrie_milvus::undo::StoredRow;
-use eyrie_repository::Result;
-use eyrie_repository::scratch::Scratch;
+use eyrie_archive::Result;
+use eyrie_archive::scratch::Scratch;
+use eyrie_milvus_formats::undo::StoredRow;
 
 use super::super::temporary_log::{TemporaryFile, advise_on_scratch};
 

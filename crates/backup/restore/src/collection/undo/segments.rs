@@ -6,15 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use eyrie_milvus::ids::{FieldId, PartitionId};
-use eyrie_milvus::logical::meta::SegmentBackup;
-use eyrie_milvus::logical::{Grouping, layout};
-use eyrie_milvus::salvage::schema::ROW_ID_FIELD;
-use eyrie_milvus::undo::{Change, read_key_range};
-use eyrie_milvus::wal::Shard;
-use eyrie_milvus::{LogKind, ObjectName, ObjectRoot, References};
+use eyrie_archive::{HeldFiles, Result};
+use eyrie_milvus_formats::ids::{FieldId, PartitionId};
+use eyrie_milvus_formats::logical::meta::SegmentBackup;
+use eyrie_milvus_formats::logical::{Grouping, layout};
+use eyrie_milvus_formats::salvage::schema::ROW_ID_FIELD;
+use eyrie_milvus_formats::undo::{Change, read_key_range};
+use eyrie_milvus_formats::wal::Shard;
+use eyrie_milvus_formats::{LogKind, ObjectName, ObjectRoot, References};
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::{HeldFiles, Result};
 use eyrie_text::{Advice, advice, command};
 use futures::{StreamExt, TryStreamExt};
 

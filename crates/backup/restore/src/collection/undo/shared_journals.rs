@@ -5,13 +5,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use eyrie_archive::Catalog;
-use eyrie_archive::names::Encoding;
-use eyrie_milvus::ids::CollectionId;
-use eyrie_milvus_backup::lock::Unclaimed;
+pub(super) use eyrie_archive::archive::undo_files::FOLDER;
+use eyrie_archive::{Archive, Error, ErrorKind, Result};
+use eyrie_catalog::Catalog;
+use eyrie_catalog::names::Encoding;
+use eyrie_milvus_formats::ids::CollectionId;
+use eyrie_milvus_logical::lock::Unclaimed;
 use eyrie_object_storage::crypto::{Compress, Recipients, open, seal};
-pub(super) use eyrie_repository::archive::undo_files::FOLDER;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
 use futures::{StreamExt, TryStreamExt};
 
 use crate::limits::UNDO_JOURNAL_LEN_MAX;
@@ -54,7 +54,7 @@ impl SharedJournals {
         let name = format!("lock-{collection}.json");
         let describe = |writer: &str| {
             let cause = format!("another undo of this collection is running, as {writer}");
-            eyrie_milvus_backup::Error::new(eyrie_milvus_backup::ErrorKind::Exists, cause)
+            eyrie_milvus_logical::Error::new(eyrie_milvus_logical::ErrorKind::Exists, cause)
         };
         let lock = if self.is_replica { None } else { Some(self.archive.undo_files().lock(&name, describe).await) };
         if let Some(Err(Unclaimed::Taken(error))) = lock {
@@ -98,8 +98,8 @@ async fn read(archive: &Archive, name: &str) -> Result<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use eyrie_archive::record::{Opened, Source};
-    use eyrie_archive::{ArchiveId, UnixMillis, WriterId};
+    use eyrie_catalog::record::{Opened, Source};
+    use eyrie_catalog::{ArchiveId, UnixMillis, WriterId};
     use eyrie_object_storage::bucket::Bucket;
     use eyrie_object_storage::crypto::Identities;
     use eyrie_unguarded::Unguarded;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use eyrie_milvus::history::grouped;
-use eyrie_milvus::logical::bm25::BM25;
-use eyrie_milvus::undo::{Effect, Fate};
-use eyrie_repository::wording::{duration, plural};
+use eyrie_archive::wording::{duration, plural};
+use eyrie_milvus_formats::history::grouped;
+use eyrie_milvus_formats::logical::bm25::BM25;
+use eyrie_milvus_formats::undo::{Effect, Fate};
 use eyrie_text::printable;
 
 use super::prepare::{KeySource, Session, find_ttl_ms};
@@ -326,7 +326,7 @@ fn write_counts(
 
 #[cfg(test)]
 mod tests {
-    use eyrie_archive::UnixMillis;
+    use eyrie_catalog::UnixMillis;
 
     use super::*;
 

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{PointInTime, Reading, UnixMillis};
-use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::wal::LogPositions;
-use eyrie_repository::archive::rows::millis_of;
-use eyrie_repository::{Archive, Result};
+use eyrie_archive::archive::rows::millis_of;
+use eyrie_archive::{Archive, Result};
+use eyrie_catalog::{PointInTime, Reading, UnixMillis};
+use eyrie_milvus_formats::ids::HybridTs;
+use eyrie_milvus_formats::wal::LogPositions;
 
 use super::requests::{RequestSize, read_sizes};
 use super::row_log::RowLogReader;

@@ -8,17 +8,17 @@
 //!
 //! If there are many, one listing at the end confirms them all. Otherwise each is confirmed after its write.
 
-use eyrie_archive::{Entry, SourcePath, names};
-use eyrie_milvus::rebuild::is_derived;
+use eyrie_archive::archive::download::{self, is_damage};
+use eyrie_archive::archive::neighbors::{StoredObject, in_reading_order};
+use eyrie_archive::archive::relocation::CurrentIndex;
+use eyrie_archive::findings::Remedy;
+use eyrie_archive::limits::{CHECKED_BY_LISTING_MIN, LISTED_PER_REQUEST};
+use eyrie_archive::{Error, ErrorKind, HeldFiles, Result};
+use eyrie_catalog::{Entry, SourcePath, names};
+use eyrie_milvus_formats::rebuild::is_derived;
 use eyrie_object_storage::bucket::Stat;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_paged::{PagedList, PagedSet};
-use eyrie_repository::archive::download::{self, is_damage};
-use eyrie_repository::archive::neighbors::{StoredObject, in_reading_order};
-use eyrie_repository::archive::relocation::CurrentIndex;
-use eyrie_repository::findings::Remedy;
-use eyrie_repository::limits::{CHECKED_BY_LISTING_MIN, LISTED_PER_REQUEST};
-use eyrie_repository::{Error, ErrorKind, HeldFiles, Result};
 use futures::{StreamExt, TryStreamExt};
 
 use super::objects;

@@ -1,10 +1,10 @@
 //! Writes the data directories of a new cluster's members.
 
 use bytes::Bytes;
+use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_disk::datadir::{DataDirFormat, Identity};
 use eyrie_disk::etcd;
 use eyrie_disk::snapshot::{Content, RestoreTarget, Visitor, restore_content};
-use eyrie_repository::{Error, ErrorKind, Result};
 use eyrie_state::Bucket;
 
 use super::Restored;

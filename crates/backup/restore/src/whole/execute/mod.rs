@@ -13,12 +13,12 @@ mod snapshot_file;
 use std::fs::File;
 
 use async_recursion::async_recursion as boxed;
+use eyrie_archive::Result;
+use eyrie_archive::archive::archive_reader::{create_temporary, temporary_fault};
+use eyrie_archive::findings::{Loss, Warning};
+use eyrie_archive::wording::plural;
 use eyrie_basics::UnixMillis;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::Result;
-use eyrie_repository::archive::archive_reader::{create_temporary, temporary_fault};
-use eyrie_repository::findings::{Loss, Warning};
-use eyrie_repository::wording::plural;
 
 pub(crate) use self::objects::{copy as copy_object, replace as replace_object};
 use super::live_keys::LiveKeys;

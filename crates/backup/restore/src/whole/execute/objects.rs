@@ -1,14 +1,14 @@
 //! Copies objects from the archive to a bucket. The content is verified before it becomes visible. Only a plain file
 //! whose name is free is copied within the store, then verified, and deleted if its hash is wrong.
 
-use eyrie_archive::Entry;
-use eyrie_archive::names::{self, Encoding};
-use eyrie_archive::record::Stored;
+use eyrie_archive::archive::zeroed_logs::is_zeroed_log;
+use eyrie_archive::{Error, ErrorKind, HeldFiles, Result};
+use eyrie_catalog::Entry;
+use eyrie_catalog::names::{self, Encoding};
+use eyrie_catalog::record::Stored;
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{Bucket, Stat};
 use eyrie_object_storage::limits::COPY_ATTEMPTS;
-use eyrie_repository::archive::zeroed_logs::is_zeroed_log;
-use eyrie_repository::{Error, ErrorKind, HeldFiles, Result};
 
 use crate::whole::plan::MovedFile;
 

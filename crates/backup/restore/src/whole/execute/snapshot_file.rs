@@ -4,11 +4,11 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
+use eyrie_archive::archive::archive_reader::nameless;
+use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_disk::atomic;
 use eyrie_disk::bbolt::Extent;
 use eyrie_disk::snapshot::{Export, SnapshotFile, Source};
-use eyrie_repository::archive::archive_reader::nameless;
-use eyrie_repository::{Error, ErrorKind, Result};
 use eyrie_state::record::POSITION_KEY_LEN;
 use eyrie_state::{Bucket, LogIndex, Position, TableFault, Term};
 
@@ -106,8 +106,8 @@ impl Source for &Restored {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use eyrie_archive::change::{Event, RevisionChanges};
     use eyrie_basics::UnixMillis;
-    use eyrie_repository::change::{Event, RevisionChanges};
     use eyrie_state::{LeaseId, Revision};
     use eyrie_test_support::assert_says;
 

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
-use eyrie_repository::Result;
+use eyrie_archive::Result;
 
 use super::LiveKeys;
 

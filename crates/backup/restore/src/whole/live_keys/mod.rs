@@ -21,13 +21,13 @@ use std::sync::mpsc::sync_channel;
 
 use bytes::Bytes;
 use eyrie_api::mvccpb::KeyValue;
-use eyrie_archive::Revision;
+use eyrie_archive::archive::archive_reader::temporary_fault;
+use eyrie_archive::archive::open_tasks::OpenTasks;
+use eyrie_archive::change::{Event, RevisionChanges};
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_catalog::Revision;
 use eyrie_disk::snapshot::{HashKv, SnapshotFile};
-use eyrie_milvus::{RootFinder, Roots};
-use eyrie_repository::archive::archive_reader::temporary_fault;
-use eyrie_repository::archive::open_tasks::OpenTasks;
-use eyrie_repository::change::{Event, RevisionChanges};
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_milvus_formats::{RootFinder, Roots};
 use eyrie_state::{LeaseId, Position, record};
 use prost::Message;
 

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use bytes::{Buf, BufMut, Bytes};
-use eyrie_repository::Result;
-use eyrie_repository::archive::archive_reader::{create_temporary, temporary_fault};
+use eyrie_archive::Result;
+use eyrie_archive::archive::archive_reader::{create_temporary, temporary_fault};
 use eyrie_state::record;
 
 use crate::limits::KEY_BLOCKS;

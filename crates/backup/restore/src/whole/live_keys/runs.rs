@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use eyrie_repository::archive::archive_reader;
+use eyrie_archive::archive::archive_reader;
 use eyrie_state::key_sort::{self, FETCHED_AT_ONCE, Sortable};
 use eyrie_state::{Position, record};
 

@@ -1,11 +1,11 @@
 //! The steps with which the backup continues after a restore.
 
-use eyrie_archive::WriterId;
+use eyrie_archive::archive::catalog::is_dead;
+use eyrie_archive::findings::{RowWarning, Warning};
+use eyrie_catalog::WriterId;
+use eyrie_deployment::init::AgentFolder;
 use eyrie_disk::atomic::parent_of;
 use eyrie_object_storage::ids;
-use eyrie_platform::init::AgentFolder;
-use eyrie_repository::archive::catalog::is_dead;
-use eyrie_repository::findings::{RowWarning, Warning};
 use eyrie_text::{command, command_name, printable};
 
 use super::{NextStep, quote};

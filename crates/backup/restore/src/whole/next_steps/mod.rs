@@ -5,13 +5,13 @@ mod backup;
 use std::fmt;
 use std::path::Path;
 
-use eyrie_archive::{PointInTime, WriterId};
+use eyrie_archive::When;
+use eyrie_archive::archive::installation::find_user_name;
+use eyrie_archive::findings::FollowUp;
+use eyrie_archive::wording::quoted;
+use eyrie_catalog::{PointInTime, WriterId};
 use eyrie_disk::datadir::DataDirFormat;
 use eyrie_object_storage::owner::Owner;
-use eyrie_repository::When;
-use eyrie_repository::archive::installation::find_user_name;
-use eyrie_repository::findings::FollowUp;
-use eyrie_repository::wording::quoted;
 use eyrie_text::{command, printable, shell_word};
 
 use super::plan::{PreparedRestore, StoreCheck};

@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use eyrie_archive::receipts::ListedFile;
-use eyrie_archive::{Entry, SourcePath, UnixMillis};
-use eyrie_message_queue::{Queue, QueueConfig};
-use eyrie_milvus::rebuild::is_packed_index;
-use eyrie_milvus::wal::LogPositions;
-use eyrie_milvus::{Layout, LossImpact, ObjectRef, QueueKind, References};
+use eyrie_archive::findings::{ArchivedShare, Remedy};
+use eyrie_archive::milvus_bucket::location::not_there;
+use eyrie_archive::queue::has_checkpoints;
+use eyrie_archive::source::{Source, SourceConfig};
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_catalog::receipts::ListedFile;
+use eyrie_catalog::{Entry, SourcePath, UnixMillis};
+use eyrie_milvus_formats::rebuild::is_packed_index;
+use eyrie_milvus_formats::wal::LogPositions;
+use eyrie_milvus_formats::{Layout, LossImpact, ObjectRef, QueueKind, References};
+use eyrie_milvus_queues::{Queue, QueueConfig};
 use eyrie_paged::{PagedList, PagedSet};
-use eyrie_repository::findings::{ArchivedShare, Remedy};
-use eyrie_repository::milvus_bucket::location::not_there;
-use eyrie_repository::queue::has_checkpoints;
-use eyrie_repository::source::{Source, SourceConfig};
-use eyrie_repository::{Error, ErrorKind, Result};
 use futures::{StreamExt, TryStreamExt};
 use prost::Message;
 
@@ -194,7 +194,7 @@ async fn check_keys(
         let Some(layout) = layouts.iter().find(|layout| layout.roots.root == *root) else {
             return Ok(StoreCheck::Incomplete(format!("etcd has no Milvus at `{}`", eyrie_text::printable(root))));
         };
-        let catalog = eyrie_milvus::Catalog::read(&layout.roots, keys.iter());
+        let catalog = eyrie_milvus_formats::Catalog::read(&layout.roots, keys.iter());
         if catalog.collections.is_empty() && !usable.objects.is_empty() {
             return Ok(StoreCheck::Incomplete("etcd has no collections, so Milvus would delete the objects".into()));
         }

@@ -1,6 +1,6 @@
 //! Refuses a target bucket in which the restored Milvus would not find the paths that its keys contain.
 
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_text::printable;
 
 use super::milvus::{MilvusInstance, has_manifests};

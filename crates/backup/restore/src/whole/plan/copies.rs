@@ -12,17 +12,17 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_archive::index::Proof;
-use eyrie_archive::restore::RestoreSteps;
-use eyrie_archive::{Catalog, Entry, Index, KeysNeeded, SourcePath, Timeline, UnixMillis};
-use eyrie_milvus::rebuild::is_derived;
+use eyrie_archive::archive::cut_files::SuspectFiles;
+use eyrie_archive::archive::zeroed_logs::is_zeroed_log;
+use eyrie_archive::findings::{ObjectDoubt, Remedy, Warning};
+use eyrie_archive::milvus_bucket::local_storage::Nesting;
+use eyrie_archive::{Error, ErrorKind, HeldFiles, Point, Result};
+use eyrie_catalog::index::Proof;
+use eyrie_catalog::restore::RestoreSteps;
+use eyrie_catalog::{Catalog, Entry, Index, KeysNeeded, SourcePath, Timeline, UnixMillis};
+use eyrie_milvus_formats::rebuild::is_derived;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_paged::{PagedMap, PagedSet};
-use eyrie_repository::archive::cut_files::SuspectFiles;
-use eyrie_repository::archive::zeroed_logs::is_zeroed_log;
-use eyrie_repository::findings::{ObjectDoubt, Remedy, Warning};
-use eyrie_repository::milvus_bucket::local_storage::Nesting;
-use eyrie_repository::{Error, ErrorKind, HeldFiles, Point, Result};
 use futures::{StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 

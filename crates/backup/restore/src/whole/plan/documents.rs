@@ -2,13 +2,13 @@
 //! objects a segment with a manifest needs.
 
 use bytes::Bytes;
-use eyrie_archive::{Entry, Index, SourcePath};
-use eyrie_milvus::object::Document;
-use eyrie_milvus::{ObjectName, ObjectRef, References, SnapshotPart};
+use eyrie_archive::archive::download::is_damage;
+use eyrie_archive::limits::DOCUMENT_BYTES_MAX;
+use eyrie_archive::{Error, HeldFiles, Result};
+use eyrie_catalog::{Entry, Index, SourcePath};
+use eyrie_milvus_formats::object::Document;
+use eyrie_milvus_formats::{ObjectName, ObjectRef, References, SnapshotPart};
 use eyrie_paged::PagedSet;
-use eyrie_repository::archive::download::is_damage;
-use eyrie_repository::limits::DOCUMENT_BYTES_MAX;
-use eyrie_repository::{Error, HeldFiles, Result};
 use futures::{StreamExt, TryStreamExt};
 
 use super::objects::ObjectTarget;

@@ -1,8 +1,8 @@
 //! Restores for an older Milvus release than the archived one: only what it can read.
 
-use eyrie_milvus::wal::LogPositions;
-use eyrie_milvus::{Layout, NamedRelease, ReleaseFault, downgrade};
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_milvus_formats::wal::LogPositions;
+use eyrie_milvus_formats::{Layout, NamedRelease, ReleaseFault, downgrade};
 
 use super::milvus::MilvusInstance;
 use super::planner::Planner;

@@ -3,10 +3,10 @@
 
 use std::time::{Duration, Instant};
 
-use eyrie_archive::{Catalog, PointInTime, Reading, Scope, names};
+use eyrie_archive::archive::detour::Detour;
+use eyrie_archive::{Archive, Error, ErrorKind, Result};
+use eyrie_catalog::{Catalog, PointInTime, Reading, Scope, names};
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::archive::detour::Detour;
-use eyrie_repository::{Archive, Error, ErrorKind, Result};
 
 use super::prepare::{PreparedRestore, plan_once};
 use super::replica_plan::ReplicaPlan;

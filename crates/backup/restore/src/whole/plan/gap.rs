@@ -3,13 +3,13 @@
 //! The default is the last complete revision. With the row log, that has all later writes, even those of the missing
 //! objects. Where it has not, the user chooses, and the first advice is the newest revision with what exists.
 
-use eyrie_archive::{Completeness, PointInTime, Revision};
-use eyrie_milvus::history::{Deployments, Subject};
-use eyrie_milvus::wal::is_beyond_log;
-use eyrie_repository::archive::archive_reader::KeySpace;
-use eyrie_repository::archive::detour::Detour;
-use eyrie_repository::findings::{PartialRestore, Remedy, RowWarning, Warning};
-use eyrie_repository::{Error, ErrorKind, Result, When};
+use eyrie_archive::archive::archive_reader::KeySpace;
+use eyrie_archive::archive::detour::Detour;
+use eyrie_archive::findings::{PartialRestore, Remedy, RowWarning, Warning};
+use eyrie_archive::{Error, ErrorKind, Result, When};
+use eyrie_catalog::{Completeness, PointInTime, Revision};
+use eyrie_milvus_formats::history::{Deployments, Subject};
+use eyrie_milvus_formats::wal::is_beyond_log;
 
 use super::fallback::Attempt;
 use super::prepare::{PreparedRestore, plan_once};
@@ -102,7 +102,7 @@ async fn has_all_later_data(detour: &Detour, prepared: &PreparedRestore, newest:
 
     let changes = Deployments::of(planned.iter()).differences(&Deployments::of(newest.iter()));
     Ok(newest.at_ms.since(planned.at_ms) <= COMPARED_PERIOD_MAX_MS
-        && newest.at_ms.since(rows.until_ms) <= eyrie_archive::limits::ROWS_CURRENT_MS
+        && newest.at_ms.since(rows.until_ms) <= eyrie_catalog::limits::ROWS_CURRENT_MS
         && changes.iter().all(|change| change.kind == Subject::Rows)
         && list_structure(&planned).eq(list_structure(&newest)))
 }

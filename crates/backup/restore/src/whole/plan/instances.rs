@@ -5,11 +5,11 @@
 //! includes all instances, since all objects are still in place.
 
 use bytes::Bytes;
-use eyrie_archive::{Archived, Timeline};
-use eyrie_milvus::{Layout, find_root};
-use eyrie_repository::findings::Loss;
-use eyrie_repository::wording::quoted;
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_archive::findings::Loss;
+use eyrie_archive::wording::quoted;
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_catalog::{Archived, Timeline};
+use eyrie_milvus_formats::{Layout, find_root};
 use serde::Serialize;
 
 use crate::whole::live_keys::{Edit, LiveKeys};

@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_message_queue::QueueConfig;
+use eyrie_archive::archive::readers;
+use eyrie_archive::findings::Warning;
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_milvus_queues::QueueConfig;
 use eyrie_object_storage::bucket::BucketUrl;
-use eyrie_repository::archive::readers;
-use eyrie_repository::findings::Warning;
-use eyrie_repository::{Error, ErrorKind, Result};
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::Errno;
 

@@ -3,11 +3,11 @@
 //! Changes of users are not in the change log; the backup takes a full snapshot soon after each. A point in time
 //! between two snapshots with different users may have had either, and gets what both allow.
 
-use eyrie_archive::catalog::Full;
-use eyrie_archive::{Catalog, PointInTime, Timeline, UnixMillis};
-use eyrie_repository::Result;
-use eyrie_repository::archive::archive_reader::invalid_database;
-use eyrie_repository::findings::Warning;
+use eyrie_archive::Result;
+use eyrie_archive::archive::archive_reader::invalid_database;
+use eyrie_archive::findings::Warning;
+use eyrie_catalog::catalog::Full;
+use eyrie_catalog::{Catalog, PointInTime, Timeline, UnixMillis};
 
 use super::planner::Planner;
 use crate::whole::system_buckets::SystemBuckets;

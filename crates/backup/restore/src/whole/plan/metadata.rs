@@ -5,16 +5,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use eyrie_archive::record::FullTaken;
-use eyrie_archive::resolve::EndBound;
-use eyrie_archive::{RecoveryPoint, UnixMillis};
+use eyrie_archive::archive::archive_reader::{invalid_database, temporary_fault};
+use eyrie_archive::archive::download::is_damage;
+use eyrie_archive::findings::{ChangeWarning, Remedy};
+use eyrie_archive::{Error, ErrorKind, HeldPoint, Result};
+use eyrie_catalog::record::FullTaken;
+use eyrie_catalog::resolve::EndBound;
+use eyrie_catalog::{RecoveryPoint, UnixMillis};
 use eyrie_disk::snapshot::{HashKv, SnapshotFile};
 use eyrie_object_storage::limits::MIRROR_PROGRESS_EVERY;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::archive::archive_reader::{invalid_database, temporary_fault};
-use eyrie_repository::archive::download::is_damage;
-use eyrie_repository::findings::{ChangeWarning, Remedy};
-use eyrie_repository::{Error, ErrorKind, HeldPoint, Result};
 use eyrie_text::{advice, command};
 
 use crate::whole::Digest;

@@ -3,21 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use eyrie_archive::{Entry, Index, SourcePath, Timeline};
-use eyrie_milvus::consistency::KeysToRemove;
-use eyrie_milvus::layout::UnsupportedLayout;
-use eyrie_milvus::rebuild::is_packed_index;
-use eyrie_milvus::transform::{Options, Outcome, Queue};
-use eyrie_milvus::{
+use eyrie_archive::findings::Remedy;
+use eyrie_archive::limits::SAMPLED_OBJECTS;
+use eyrie_archive::milvus_bucket::elsewhere::expected_path;
+use eyrie_archive::wording::quoted;
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_catalog::{Entry, Index, SourcePath, Timeline};
+use eyrie_milvus_formats::consistency::KeysToRemove;
+use eyrie_milvus_formats::layout::UnsupportedLayout;
+use eyrie_milvus_formats::rebuild::is_packed_index;
+use eyrie_milvus_formats::transform::{Options, Outcome, Queue};
+use eyrie_milvus_formats::{
     Catalog, Description, Generation, Layout, ObjectName, ObjectRef, ObjectRoot, QueueKind, References, Release,
     Transform, TransformReport, clean_root,
 };
 use eyrie_paged::PagedMap;
-use eyrie_repository::findings::Remedy;
-use eyrie_repository::limits::SAMPLED_OBJECTS;
-use eyrie_repository::milvus_bucket::elsewhere::expected_path;
-use eyrie_repository::wording::quoted;
-use eyrie_repository::{Error, ErrorKind, Result};
 use serde::{Deserialize, Serialize};
 
 use super::copies::ArchivedObjects;
@@ -353,9 +353,9 @@ pub(super) fn queue_steps<'a>(found: impl Iterator<Item = &'a MilvusInstance>) -
 
 #[cfg(test)]
 mod tests {
-    use eyrie_archive::index::{Entry, Line};
-    use eyrie_archive::record::Stored;
-    use eyrie_archive::{LivedMillis, Sha256, names};
+    use eyrie_catalog::index::{Entry, Line};
+    use eyrie_catalog::record::Stored;
+    use eyrie_catalog::{LivedMillis, Sha256, names};
 
     use super::*;
 

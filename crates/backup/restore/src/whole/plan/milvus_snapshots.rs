@@ -9,12 +9,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eyrie_archive::{Entry, Index, Line, Sha256, SourcePath};
-use eyrie_milvus::{Catalog, Key, ObjectRef, ObjectRoot, References, SnapshotPart};
+use eyrie_archive::archive::download::is_damage;
+use eyrie_archive::findings::Warning;
+use eyrie_archive::{Error, Result};
+use eyrie_catalog::{Entry, Index, Line, Sha256, SourcePath};
+use eyrie_milvus_formats::{Catalog, Key, ObjectRef, ObjectRoot, References, SnapshotPart};
 use eyrie_paged::PagedList;
-use eyrie_repository::archive::download::is_damage;
-use eyrie_repository::findings::Warning;
-use eyrie_repository::{Error, Result};
 use eyrie_text::printable;
 use futures::{StreamExt, TryStreamExt};
 

@@ -42,13 +42,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::RangeInclusive;
 
-use eyrie_archive::restore::RestoreSteps;
-use eyrie_archive::{Revision, TimelineId, UnixMillis};
-use eyrie_milvus::ids::CollectionId;
-use eyrie_milvus::{Description, TransformReport};
-use eyrie_repository::Point;
-use eyrie_repository::findings::{Loss, Warning};
-use eyrie_repository::wording::duration;
+use eyrie_archive::Point;
+use eyrie_archive::findings::{Loss, Warning};
+use eyrie_archive::wording::duration;
+use eyrie_catalog::restore::RestoreSteps;
+use eyrie_catalog::{Revision, TimelineId, UnixMillis};
+use eyrie_milvus_formats::ids::CollectionId;
+use eyrie_milvus_formats::{Description, TransformReport};
 use eyrie_text::byte_size;
 use serde::Serialize;
 

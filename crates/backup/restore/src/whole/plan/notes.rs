@@ -1,8 +1,8 @@
 //! The notes of a plan on root paths, users, leases, clocks and the message queue.
 
-use eyrie_archive::{PointNote, UnixMillis};
-use eyrie_milvus::TransformReport;
-use eyrie_repository::findings::{QueueWarning, Warning};
+use eyrie_archive::findings::{QueueWarning, Warning};
+use eyrie_catalog::{PointNote, UnixMillis};
+use eyrie_milvus_formats::TransformReport;
 use eyrie_text::plural;
 
 use super::ObjectsPlan;

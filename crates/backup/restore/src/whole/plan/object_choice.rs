@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_archive::record::HoleFound;
-use eyrie_milvus::consistency::KeysToRemove;
+use eyrie_archive::archive::cut_files::SuspectFiles;
+use eyrie_archive::findings::{Remedy, UnknownObjects, Warning};
+use eyrie_archive::milvus_bucket::local_storage::Nesting;
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_catalog::record::HoleFound;
+use eyrie_milvus_formats::consistency::KeysToRemove;
 use eyrie_paged::PagedSet;
-use eyrie_repository::archive::cut_files::SuspectFiles;
-use eyrie_repository::findings::{Remedy, UnknownObjects, Warning};
-use eyrie_repository::milvus_bucket::local_storage::Nesting;
-use eyrie_repository::{Error, ErrorKind, Result};
 
 use super::copies::{ArchivedObjects, Comparison, CopyPlan, ObjectAction, PlannedObjects};
 use super::milvus::{self, MilvusInstance};

@@ -2,16 +2,16 @@
 
 use std::time::SystemTime;
 
-use eyrie_archive::index::Proof;
-use eyrie_archive::receipts::ListedFile;
-use eyrie_archive::{Entry, SourcePath};
-use eyrie_milvus::ObjectRoot;
-use eyrie_milvus::file_ends::FileEnd;
+use eyrie_archive::Result;
+use eyrie_archive::archive::cut_files::examine_in_bucket;
+use eyrie_archive::milvus_bucket::proofs::{is_record, prove_listed};
+use eyrie_catalog::index::Proof;
+use eyrie_catalog::receipts::ListedFile;
+use eyrie_catalog::{Entry, SourcePath};
+use eyrie_milvus_formats::ObjectRoot;
+use eyrie_milvus_formats::file_ends::FileEnd;
 use eyrie_object_storage::bucket::{Bucket, ListingBounds, Stat};
 use eyrie_paged::PagedMap;
-use eyrie_repository::Result;
-use eyrie_repository::archive::cut_files::examine_in_bucket;
-use eyrie_repository::milvus_bucket::proofs::{is_record, prove_listed};
 use futures::TryStreamExt;
 
 use super::ObjectsPlan;

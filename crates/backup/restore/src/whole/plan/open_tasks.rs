@@ -1,7 +1,7 @@
 //! Keeps a restore from ending inside a change of Milvus.
 
 use bytes::Bytes;
-use eyrie_repository::Result;
+use eyrie_archive::Result;
 
 use super::metadata::Metadata;
 use super::planner::Planner;

@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use eyrie_archive::restore::RestoreSteps;
-use eyrie_archive::{Catalog, Index, Revision, Timeline, UnixMillis};
-use eyrie_milvus::{Layout, References, Roots, TransformReport};
-use eyrie_repository::archive::running_backup::is_backup_running;
-use eyrie_repository::archive::setup::Setup;
-use eyrie_repository::findings::{ChangeOutcome, ChangeWarning, Loss, RowWarning, Warning};
-use eyrie_repository::{Error, ErrorKind, HeldFiles, HeldPoint, Point, Result};
+use eyrie_archive::archive::running_backup::is_backup_running;
+use eyrie_archive::archive::setup::Setup;
+use eyrie_archive::findings::{ChangeOutcome, ChangeWarning, Loss, RowWarning, Warning};
+use eyrie_archive::{Error, ErrorKind, HeldFiles, HeldPoint, Point, Result};
+use eyrie_catalog::restore::RestoreSteps;
+use eyrie_catalog::{Catalog, Index, Revision, Timeline, UnixMillis};
+use eyrie_milvus_formats::{Layout, References, Roots, TransformReport};
 
 use super::copies::Comparison;
 use super::documents::{self, DocumentSource};

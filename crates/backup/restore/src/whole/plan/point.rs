@@ -1,14 +1,14 @@
 //! Decides which point in time a request means. Stops where the default would lose data, and warns where the choice
 //! may surprise.
 
-use eyrie_archive::default_restore::{DefaultRequest, DefaultRestore, Refusal};
-use eyrie_archive::names;
-use eyrie_archive::{
+use eyrie_archive::findings::{PartialRestore, Remedy, Warning};
+use eyrie_archive::{Archive, ChosenPoint, Error, ErrorKind, Point, RequestedPoint, Result, When};
+use eyrie_catalog::default_restore::{DefaultRequest, DefaultRestore, Refusal};
+use eyrie_catalog::names;
+use eyrie_catalog::{
     Catalog, Completeness, LostData, MissingData, PointInTime, RestoreRequest, Revision, Scope, SourceLoss, Timeline,
 };
-use eyrie_milvus::rebuild::is_derived;
-use eyrie_repository::findings::{PartialRestore, Remedy, Warning};
-use eyrie_repository::{Archive, ChosenPoint, Error, ErrorKind, Point, RequestedPoint, Result, When};
+use eyrie_milvus_formats::rebuild::is_derived;
 use futures::TryStreamExt;
 
 use crate::render::{Operation, describe_newest};

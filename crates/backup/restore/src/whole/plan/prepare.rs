@@ -5,15 +5,15 @@ use std::ops::RangeInclusive;
 use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{Catalog, Damage, Entry, KeysNeeded, PointInTime, RestoreRequest, Revision, Scope, Seq};
-use eyrie_message_queue::Queue;
-use eyrie_milvus::ids::CollectionId;
+use eyrie_archive::archive::detour::Detour;
+use eyrie_archive::archive::setup::Setup;
+use eyrie_archive::findings::{Loss, Remedy, Warning};
+use eyrie_archive::{Archive, Error, ErrorKind, HeldFiles, HeldPoint, Result, When};
+use eyrie_catalog::{Catalog, Damage, Entry, KeysNeeded, PointInTime, RestoreRequest, Revision, Scope, Seq};
+use eyrie_milvus_formats::ids::CollectionId;
+use eyrie_milvus_queues::Queue;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_repository::archive::detour::Detour;
-use eyrie_repository::archive::setup::Setup;
-use eyrie_repository::findings::{Loss, Remedy, Warning};
-use eyrie_repository::{Archive, Error, ErrorKind, HeldFiles, HeldPoint, Result, When};
 
 use super::fallback::Attempt;
 use super::metadata::Metadata;

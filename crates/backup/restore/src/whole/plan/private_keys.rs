@@ -1,13 +1,13 @@
 //! Checks before anything is written that the given private keys decrypt a point in time, and names those that lack.
 
-use eyrie_archive::names::Encoding;
-use eyrie_archive::{Entry, KeysNeeded};
+use eyrie_archive::archive::download::{self, is_damage};
+use eyrie_archive::{Error, ErrorKind, HeldFiles, Result};
+use eyrie_catalog::names::Encoding;
+use eyrie_catalog::{Entry, KeysNeeded};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::crypto::{Identities, open};
 use eyrie_object_storage::limits::SEAL_HEADER_BYTES_MAX;
 use eyrie_paged::PagedList;
-use eyrie_repository::archive::download::{self, is_damage};
-use eyrie_repository::{Error, ErrorKind, HeldFiles, Result};
 use futures::{StreamExt, TryStreamExt};
 
 use crate::limits::ENCRYPTED_SAMPLE;

@@ -1,8 +1,8 @@
 //! Plans `--move-queue-aside`, also for a restore that has no messages to rebuild the queue from.
 
-use eyrie_message_queue::{Queue, QueueConfig};
-use eyrie_milvus::QueueKind;
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_milvus_formats::QueueKind;
+use eyrie_milvus_queues::{Queue, QueueConfig};
 
 use super::milvus::MilvusInstance;
 use super::planner::Planner;

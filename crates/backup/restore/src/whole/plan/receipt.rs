@@ -1,12 +1,12 @@
 //! Adds the receipt to the restored keys.
 
 use bytes::Bytes;
-use eyrie_archive::Revision;
-use eyrie_archive::record::{CheckState, CheckedWrites, WriteCheck};
-use eyrie_repository::archive::rows::millis_of;
-use eyrie_repository::findings::{RowWarning, Warning};
-use eyrie_repository::receipt::{RECEIPT_KEY, ReplaySummary, RestoreReceipt};
-use eyrie_repository::{Result, WritesEnd};
+use eyrie_archive::archive::rows::millis_of;
+use eyrie_archive::findings::{RowWarning, Warning};
+use eyrie_archive::receipt::{RECEIPT_KEY, ReplaySummary, RestoreReceipt};
+use eyrie_archive::{Result, WritesEnd};
+use eyrie_catalog::Revision;
+use eyrie_catalog::record::{CheckState, CheckedWrites, WriteCheck};
 
 use super::planner::Planner;
 use super::revisions;

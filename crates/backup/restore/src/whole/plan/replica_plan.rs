@@ -1,8 +1,8 @@
 //! Decides whether the plan for a replica takes the place of the plan for a damaged archive.
 
-use eyrie_archive::{Catalog, EndBound, PointInTime, Revision, Scope, StoredPath, Timeline, TimelineId, UnixMillis};
-use eyrie_repository::findings::Warning;
-use eyrie_repository::{Archive, Result};
+use eyrie_archive::findings::Warning;
+use eyrie_archive::{Archive, Result};
+use eyrie_catalog::{Catalog, EndBound, PointInTime, Revision, Scope, StoredPath, Timeline, TimelineId, UnixMillis};
 
 use super::prepare::PreparedRestore;
 

@@ -1,9 +1,9 @@
 //! Raises the counters of the restored store whose later values are remembered elsewhere: its revision, that of its
 //! users, and the IDs of Woodpecker's logs.
 
-use eyrie_archive::Catalog;
+use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_basics::UnixMillis;
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_catalog::Catalog;
 
 use crate::limits::{BUMP_REVISION, LOG_IDS_PER_TIMELINE};
 use crate::whole::request::Request;

@@ -1,10 +1,10 @@
 //! Adds the replay of the row log to a plan.
 
-use eyrie_archive::{PointInTime, Revision};
-use eyrie_milvus::wal::{HiddenDeletes, LogPositions};
-use eyrie_milvus::{Catalog, Layout, ReleaseFault};
-use eyrie_repository::findings::{RowWarning, Warning};
-use eyrie_repository::{Point, Result, WritesEnd};
+use eyrie_archive::findings::{RowWarning, Warning};
+use eyrie_archive::{Point, Result, WritesEnd};
+use eyrie_catalog::{PointInTime, Revision};
+use eyrie_milvus_formats::wal::{HiddenDeletes, LogPositions};
+use eyrie_milvus_formats::{Catalog, Layout, ReleaseFault};
 
 use super::instances::{InstanceSplit, is_only_instance};
 use super::milvus::{MilvusInstance, queue_steps};

@@ -3,13 +3,13 @@
 use std::fmt;
 
 use bytes::Bytes;
-use eyrie_archive::record::QueueWindow;
-use eyrie_archive::{Catalog, Revision, Timeline, UnixMillis};
-use eyrie_milvus::TransformReport;
-use eyrie_milvus::census::Census;
-use eyrie_milvus::ids::CollectionId;
-use eyrie_repository::queue::queue_window;
-use eyrie_repository::wording::{duration, plural};
+use eyrie_archive::queue::queue_window;
+use eyrie_archive::wording::{duration, plural};
+use eyrie_catalog::record::QueueWindow;
+use eyrie_catalog::{Catalog, Revision, Timeline, UnixMillis};
+use eyrie_milvus_formats::TransformReport;
+use eyrie_milvus_formats::census::Census;
+use eyrie_milvus_formats::ids::CollectionId;
 use eyrie_text::printable;
 use serde::Serialize;
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_milvus::rebuild::Rebuild;
-use eyrie_milvus::{LossImpact, References, ReleaseFault};
-use eyrie_repository::findings::Warning;
+use eyrie_archive::findings::Warning;
+use eyrie_milvus_formats::rebuild::Rebuild;
+use eyrie_milvus_formats::{LossImpact, References, ReleaseFault};
 
 use super::milvus::MilvusInstance;
 use super::object_choice::ChosenObjects;

@@ -3,12 +3,12 @@
 //! It relies on the catalog's verdict and on a few lookups. Wherever the keys or the objects to choose could depend on
 //! more, there is no such plan.
 
-use eyrie_archive::{Entry, SourcePath};
-use eyrie_milvus::rebuild::is_packed_index;
-use eyrie_milvus::{Layout, LossImpact, ObjectRef, ObjectRoot, References};
-use eyrie_repository::Result;
-use eyrie_repository::archive::index::{Lookup, is_damage};
-use eyrie_repository::findings::Warning;
+use eyrie_archive::Result;
+use eyrie_archive::archive::index::{Lookup, is_damage};
+use eyrie_archive::findings::Warning;
+use eyrie_catalog::{Entry, SourcePath};
+use eyrie_milvus_formats::rebuild::is_packed_index;
+use eyrie_milvus_formats::{Layout, LossImpact, ObjectRef, ObjectRoot, References};
 
 use super::milvus::{self, MilvusInstance};
 use super::object_choice::ChosenObjects;

@@ -7,15 +7,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use eyrie_archive::UnixMillis;
-use eyrie_archive::record::RowFile;
-use eyrie_archive::rows::{RowLog, RowReach};
-use eyrie_message_queue::{QueueConfig, kind_of_type};
-use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::wal::{LogPositions, Replay};
-use eyrie_milvus::{QueueKind, Roots};
-use eyrie_repository::archive::rows::millis_of;
-use eyrie_repository::findings::RowWarning;
+use eyrie_archive::archive::rows::millis_of;
+use eyrie_archive::findings::RowWarning;
+use eyrie_catalog::UnixMillis;
+use eyrie_catalog::record::RowFile;
+use eyrie_catalog::rows::{RowLog, RowReach};
+use eyrie_milvus_formats::ids::HybridTs;
+use eyrie_milvus_formats::wal::{LogPositions, Replay};
+use eyrie_milvus_formats::{QueueKind, Roots};
+use eyrie_milvus_queues::{QueueConfig, kind_of_type};
 
 use super::archived::warn_of_skipped;
 use super::{ArchivedRows, RowSource};

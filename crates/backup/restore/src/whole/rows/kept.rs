@@ -1,14 +1,14 @@
 //! Checks a queue that Milvus keeps, and repairs the keys for it.
 
-use eyrie_message_queue::{Queue, QueueConfig};
-use eyrie_milvus::QueueKind;
-use eyrie_milvus::broadcast::{Broadcast, BroadcastKind};
-use eyrie_milvus::wal::LogPositions;
-use eyrie_repository::archive::rows::millis_of;
-use eyrie_repository::findings::{ChangeOutcome, ChangeWarning, QueueWarning, Remedy, Warning};
-use eyrie_repository::queue::list_used_channels;
-use eyrie_repository::wording::plural;
-use eyrie_repository::{Error, ErrorKind, Result, WritesEnd};
+use eyrie_archive::archive::rows::millis_of;
+use eyrie_archive::findings::{ChangeOutcome, ChangeWarning, QueueWarning, Remedy, Warning};
+use eyrie_archive::queue::list_used_channels;
+use eyrie_archive::wording::plural;
+use eyrie_archive::{Error, ErrorKind, Result, WritesEnd};
+use eyrie_milvus_formats::QueueKind;
+use eyrie_milvus_formats::broadcast::{Broadcast, BroadcastKind};
+use eyrie_milvus_formats::wal::LogPositions;
+use eyrie_milvus_queues::{Queue, QueueConfig};
 
 use super::choice::QueueContent;
 use super::old_queue::{OldQueue, examine};

@@ -29,12 +29,12 @@ mod woodpecker;
 use std::fmt;
 use std::path::PathBuf;
 
-use eyrie_archive::UnixMillis;
-use eyrie_message_queue::QueueConfig;
-use eyrie_milvus::QueueKind;
-use eyrie_milvus::ids::{CollectionId, HybridTs};
-use eyrie_milvus::wal::Replayed;
-use eyrie_repository::wording::plural;
+use eyrie_archive::wording::plural;
+use eyrie_catalog::UnixMillis;
+use eyrie_milvus_formats::QueueKind;
+use eyrie_milvus_formats::ids::{CollectionId, HybridTs};
+use eyrie_milvus_formats::wal::Replayed;
+use eyrie_milvus_queues::QueueConfig;
 use eyrie_text::{byte_size, printable};
 use serde::Serialize;
 

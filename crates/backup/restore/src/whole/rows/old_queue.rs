@@ -3,20 +3,20 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use eyrie_archive::{Timeline, UnixMillis};
-use eyrie_message_queue::{Queue, QueueConfig};
-use eyrie_milvus::census::Census;
-use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::wal::LogPositions;
-use eyrie_milvus::{Catalog, Roots};
+use eyrie_archive::archive::rows::{last_of, millis_of};
+use eyrie_archive::config::Config;
+use eyrie_archive::findings::{QueueWarning, Remedy, Warning};
+use eyrie_archive::milvus_bucket::open_queue_bucket;
+use eyrie_archive::queue::{has_checkpoints, list_used_channels};
+use eyrie_archive::source::Source;
+use eyrie_archive::{Error, ErrorKind, Result, WritesEnd};
+use eyrie_catalog::{Timeline, UnixMillis};
+use eyrie_milvus_formats::census::Census;
+use eyrie_milvus_formats::ids::HybridTs;
+use eyrie_milvus_formats::wal::LogPositions;
+use eyrie_milvus_formats::{Catalog, Roots};
+use eyrie_milvus_queues::{Queue, QueueConfig};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_repository::archive::rows::{last_of, millis_of};
-use eyrie_repository::config::Config;
-use eyrie_repository::findings::{QueueWarning, Remedy, Warning};
-use eyrie_repository::milvus_bucket::open_queue_bucket;
-use eyrie_repository::queue::{has_checkpoints, list_used_channels};
-use eyrie_repository::source::Source;
-use eyrie_repository::{Error, ErrorKind, Result, WritesEnd};
 
 use super::choice::{QueueChoice, QueueContent, QueueFacts, RunSince};
 use super::{ArchivedRows, OldQueueUse, QueueTarget, RowSource};
@@ -314,7 +314,7 @@ impl Surveyor<'_> {
         match tokio::time::timeout(LOST_STORE_LIMIT, read).await {
             Ok(Ok(is_lost)) => is_lost,
             // one that rejects the request may be intact
-            Ok(Err(error)) => error.kind == eyrie_repository::ErrorKind::SourceUnavailable,
+            Ok(Err(error)) => error.kind == eyrie_archive::ErrorKind::SourceUnavailable,
             Err(_) => true,
         }
     }
@@ -364,7 +364,7 @@ fn warn_of_unreadable(queue: QueueConfig, error: Error, warnings: &mut Vec<Warni
 }
 
 /// Compares a queue with the checkpoints.
-pub(super) async fn examine(old: &OldQueue, positions: &LogPositions) -> eyrie_message_queue::Result<QueueContent> {
+pub(super) async fn examine(old: &OldQueue, positions: &LogPositions) -> eyrie_milvus_queues::Result<QueueContent> {
     let (queue, kind) = (Queue::new(&old.config, old.bucket.clone())?, old.config.kind());
     if queue.is_empty(&list_used_channels(positions, kind)).await? {
         return Ok(QueueContent::Nothing);

@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use eyrie_message_queue::{Channel, Needs, Preparation, Queue, QueueConfig};
-use eyrie_milvus::ids::CollectionId;
-use eyrie_milvus::value::SegmentLevel;
-use eyrie_milvus::wal::{HiddenDeletes, NewWoodpecker};
-use eyrie_milvus::{Catalog, Generation, Key, Layout, ObjectRoot, QueueKind, ReleaseFault, Roots};
+use eyrie_archive::findings::{ChangeWarning, QueueWarning, Remedy, RowWarning, Warning};
+use eyrie_archive::queue::list_used_channels;
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_milvus_formats::ids::CollectionId;
+use eyrie_milvus_formats::value::SegmentLevel;
+use eyrie_milvus_formats::wal::{HiddenDeletes, NewWoodpecker};
+use eyrie_milvus_formats::{Catalog, Generation, Key, Layout, ObjectRoot, QueueKind, ReleaseFault, Roots};
+use eyrie_milvus_queues::{Channel, Needs, Preparation, Queue, QueueConfig};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_repository::findings::{ChangeWarning, QueueWarning, Remedy, RowWarning, Warning};
-use eyrie_repository::queue::list_used_channels;
-use eyrie_repository::{Error, ErrorKind, Result};
 
 use super::choice::QueueContent;
 use super::old_queue::examine;
@@ -408,7 +408,7 @@ impl PreparedRows {
         let queue = Queue::new(broker, None).map_err(Error::refusal)?.with_needs(describe_needs(&self.archived));
         match queue.check_needs(&self.channels).await {
             // a rollback with Compose starts the broker later
-            Err(error) if error.kind == eyrie_message_queue::ErrorKind::Unavailable => Ok(()),
+            Err(error) if error.kind == eyrie_milvus_queues::ErrorKind::Unavailable => Ok(()),
             checked => checked.map(drop).map_err(Error::refusal),
         }
     }

@@ -3,13 +3,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use eyrie_archive::StoredPath;
-use eyrie_archive::record::{RowFile, Stored};
-use eyrie_message_queue::Message;
-use eyrie_milvus::wal::Request;
-use eyrie_repository::archive::download::is_damage;
-use eyrie_repository::archive::rows::{FetchedRows, PartReader};
-use eyrie_repository::{Error, HeldFiles, Result};
+use eyrie_archive::archive::download::is_damage;
+use eyrie_archive::archive::rows::{FetchedRows, PartReader};
+use eyrie_archive::{Error, HeldFiles, Result};
+use eyrie_catalog::StoredPath;
+use eyrie_catalog::record::{RowFile, Stored};
+use eyrie_milvus_formats::wal::Request;
+use eyrie_milvus_queues::Message;
 
 use super::files::{LogFile, Origin};
 use super::rescue::RescuedRows;

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use eyrie_message_queue::{Channel, Message, Numbering, QueueWriter, Rebuilt};
-use eyrie_milvus::QueueKind;
-use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::wal::{Body, LogMessage, Replay, Request, confirm_from, describe_tick};
-use eyrie_repository::{HeldFiles, Result};
+use eyrie_archive::{HeldFiles, Result};
+use eyrie_milvus_formats::QueueKind;
+use eyrie_milvus_formats::ids::HybridTs;
+use eyrie_milvus_formats::wal::{Body, LogMessage, Replay, Request, confirm_from, describe_tick};
+use eyrie_milvus_queues::{Channel, Message, Numbering, QueueWriter, Rebuilt};
 
 use super::{PreparedRows, Requests, decode_all};
 use crate::limits::{ROWS_MESSAGE_OVERHEAD_LEN, ROWS_REBUILD_BATCH_LEN};

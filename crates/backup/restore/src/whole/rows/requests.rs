@@ -4,13 +4,13 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use eyrie_message_queue::{Message, compare_ids};
-use eyrie_milvus::QueueKind;
-use eyrie_milvus::ids::{CollectionId, HybridTs};
-use eyrie_milvus::wal::LaterChanges;
-use eyrie_milvus::wal::{Body, LogMessage, Request, Transactions};
-use eyrie_repository::archive::rows::millis_of;
-use eyrie_repository::findings::RowWarning;
+use eyrie_archive::archive::rows::millis_of;
+use eyrie_archive::findings::RowWarning;
+use eyrie_milvus_formats::QueueKind;
+use eyrie_milvus_formats::ids::{CollectionId, HybridTs};
+use eyrie_milvus_formats::wal::LaterChanges;
+use eyrie_milvus_formats::wal::{Body, LogMessage, Request, Transactions};
+use eyrie_milvus_queues::{Message, compare_ids};
 
 use super::ArchivedRows;
 use super::files::Origin;

@@ -2,18 +2,18 @@
 
 use std::path::Path;
 
-use eyrie_archive::record::{ChannelMark, RowFile, RowLogStart, RowMark};
-use eyrie_archive::{Revision, UnixMillis};
-use eyrie_message_queue::{Channel, Numbering, Queue, QueueConfig};
-use eyrie_milvus::QueueKind;
-use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::wal::{Body, LogMessage, LogPositions};
-use eyrie_repository::archive::rows::{TemporaryRows, last_of};
-use eyrie_repository::limits::ROWS_PART_LEN;
-use eyrie_repository::queue::{
+use eyrie_archive::archive::rows::{TemporaryRows, last_of};
+use eyrie_archive::limits::ROWS_PART_LEN;
+use eyrie_archive::queue::{
     LogState, Probe, begin_channel, has_checkpoints, last_read_ms, list_used_channels, read_on,
 };
-use eyrie_repository::{Error, ErrorKind, Result};
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_catalog::record::{ChannelMark, RowFile, RowLogStart, RowMark};
+use eyrie_catalog::{Revision, UnixMillis};
+use eyrie_milvus_formats::QueueKind;
+use eyrie_milvus_formats::ids::HybridTs;
+use eyrie_milvus_formats::wal::{Body, LogMessage, LogPositions};
+use eyrie_milvus_queues::{Channel, Numbering, Queue, QueueConfig};
 use futures::future::join_all;
 
 /// The channels above the highest used one that are searched for later collections. Milvus has 16 by default, and takes the

@@ -1,8 +1,8 @@
 //! In the last second of a backup, binlogs can be ahead of the row log, and have one half of an upsert. `latest` is then
 //! the revision at the end of that log.
 
-use eyrie_archive::Revision;
-use eyrie_milvus::wal::is_beyond_log;
+use eyrie_catalog::Revision;
+use eyrie_milvus_formats::wal::is_beyond_log;
 
 /// The note for the user if `earlier` can be used instead of `newest`, each given with its keys. `None` if that would
 /// lose a change that the row log can't replay, such as a new collection.

@@ -1,10 +1,10 @@
 //! Chooses the logs of a Woodpecker in Milvus's bucket, and the form in which they are rebuilt.
 
-use eyrie_message_queue::{Channel, Needs, Queue, QueueConfig};
-use eyrie_milvus::Generation;
-use eyrie_milvus::wal::{LogPositions, WoodpeckerFormat};
-use eyrie_repository::findings::Warning;
-use eyrie_repository::{Error, Result};
+use eyrie_archive::findings::Warning;
+use eyrie_archive::{Error, Result};
+use eyrie_milvus_formats::Generation;
+use eyrie_milvus_formats::wal::{LogPositions, WoodpeckerFormat};
+use eyrie_milvus_queues::{Channel, Needs, Queue, QueueConfig};
 
 use super::QueueAction;
 use super::plan::RowPlanner;

@@ -19,8 +19,8 @@ use std::collections::HashMap;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use eyrie_archive::Sha256;
 use eyrie_basics::UnixMillis;
+use eyrie_catalog::Sha256;
 use futures::TryStreamExt;
 use tokio::time::Instant;
 

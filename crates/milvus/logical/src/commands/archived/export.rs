@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_milvus::logical::manifest::{FailedCollection, Object};
-use eyrie_milvus::logical::meta::{BackupInfo, STATE_SUCCESS};
-use eyrie_milvus::logical::{BackupName, MetaFiles};
+use eyrie_milvus_formats::logical::manifest::{FailedCollection, Object};
+use eyrie_milvus_formats::logical::meta::{BackupInfo, STATE_SUCCESS};
+use eyrie_milvus_formats::logical::{BackupName, MetaFiles};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig};
 
 use futures::TryStreamExt;

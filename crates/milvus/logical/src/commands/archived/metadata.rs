@@ -4,18 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use eyrie_api::milvus as pb;
 use eyrie_api::milvus_log::FieldIndex;
-use eyrie_milvus::catalog::DEFAULT_DATABASE;
-use eyrie_milvus::grants::{Grant, StoredGrants};
-use eyrie_milvus::ids::{CollectionId, DatabaseId, PartitionId, TaskId};
-use eyrie_milvus::imports::{Import, ImportKeys};
-use eyrie_milvus::logical::meta::{
+use eyrie_milvus_formats::catalog::DEFAULT_DATABASE;
+use eyrie_milvus_formats::grants::{Grant, StoredGrants};
+use eyrie_milvus_formats::ids::{CollectionId, DatabaseId, PartitionId, TaskId};
+use eyrie_milvus_formats::imports::{Import, ImportKeys};
+use eyrie_milvus_formats::logical::meta::{
     CollectionBackup, CollectionSchema, DatabaseBackup, IndexInfo, KeyValue, PartitionBackup, SegmentBackup,
 };
-use eyrie_milvus::logical::stored_segments::{STORAGE_WITH_MANIFEST, StoredSegments};
-use eyrie_milvus::logical::{CollectionName, find_max_field_id};
-use eyrie_milvus::salvage::schema::FIELD_FIRST;
-use eyrie_milvus::value::TOMBSTONE;
-use eyrie_milvus::{Key, Roots, Value, proto};
+use eyrie_milvus_formats::logical::stored_segments::{STORAGE_WITH_MANIFEST, StoredSegments};
+use eyrie_milvus_formats::logical::{CollectionName, find_max_field_id};
+use eyrie_milvus_formats::salvage::schema::FIELD_FIRST;
+use eyrie_milvus_formats::value::TOMBSTONE;
+use eyrie_milvus_formats::{Key, Roots, Value, proto};
 use prost::Message;
 
 use crate::client::schema;

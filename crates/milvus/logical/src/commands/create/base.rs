@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_milvus::logical::meta::{BackupInfo, Log};
-use eyrie_milvus::logical::{BackupName, Manifest};
-use eyrie_milvus::salvage::schema::TIME_FIELD;
+use eyrie_milvus_formats::logical::meta::{BackupInfo, Log};
+use eyrie_milvus_formats::logical::{BackupName, Manifest};
+use eyrie_milvus_formats::salvage::schema::TIME_FIELD;
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::progress::Reporter;
 

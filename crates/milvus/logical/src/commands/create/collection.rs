@@ -1,8 +1,10 @@
 //! Backup of one collection: metadata and segments.
 
 use eyrie_api::milvus as pb;
-use eyrie_milvus::logical::meta::{ALL_PARTITIONS, CollectionBackup, IndexInfo, PartitionBackup, SegmentBackup};
-use eyrie_milvus::logical::{CollectionName, find_max_field_id};
+use eyrie_milvus_formats::logical::meta::{
+    ALL_PARTITIONS, CollectionBackup, IndexInfo, PartitionBackup, SegmentBackup,
+};
+use eyrie_milvus_formats::logical::{CollectionName, find_max_field_id};
 
 use super::segment_list::keep_flushed;
 use super::segments::Copied;
@@ -107,7 +109,11 @@ impl Run<'_> {
         })
     }
 
-    fn index(&self, index: pb::IndexDescription, schema: &eyrie_milvus::logical::meta::CollectionSchema) -> IndexInfo {
+    fn index(
+        &self,
+        index: pb::IndexDescription,
+        schema: &eyrie_milvus_formats::logical::meta::CollectionSchema,
+    ) -> IndexInfo {
         let field_id = schema.fields.iter().find(|field| field.name == index.field_name).map(|field| field.field_id);
         let mut info = schema::index(index.field_name, index.index_name, index.params);
         if self.options.index_extra {

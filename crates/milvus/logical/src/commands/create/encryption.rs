@@ -1,6 +1,6 @@
 //! Databases with encryption at rest: their binlogs need the wrapped key that Milvus exports.
 
-use eyrie_milvus::logical::meta::DatabaseBackup;
+use eyrie_milvus_formats::logical::meta::DatabaseBackup;
 use eyrie_object_storage::bucket::cause;
 use serde::Deserialize;
 

@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 
 use eyrie_api::milvus as pb;
-use eyrie_milvus::logical::manifest::Object;
-use eyrie_milvus::logical::meta::{CollectionBackup, SnapshotBackup};
-use eyrie_milvus::logical::{CollectionName, bundle};
+use eyrie_milvus_formats::logical::manifest::Object;
+use eyrie_milvus_formats::logical::meta::{CollectionBackup, SnapshotBackup};
+use eyrie_milvus_formats::logical::{CollectionName, bundle};
 use tokio::time::Instant;
 
 use super::Run;

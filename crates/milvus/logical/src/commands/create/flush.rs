@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use eyrie_api::milvus as pb;
-use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::logical::CollectionName;
-use eyrie_milvus::logical::meta::{BackupInfo, CollectionBackup};
+use eyrie_milvus_formats::ids::HybridTs;
+use eyrie_milvus_formats::logical::CollectionName;
+use eyrie_milvus_formats::logical::meta::{BackupInfo, CollectionBackup};
 use prost::Message;
 use tokio::time::Instant;
 

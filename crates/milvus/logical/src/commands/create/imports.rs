@@ -4,8 +4,8 @@
 //! only its keys tell when the others were committed.
 
 use eyrie_api::milvus::PersistentSegmentInfo;
-use eyrie_milvus::logical::CollectionName;
-use eyrie_milvus::logical::meta::CollectionBackup;
+use eyrie_milvus_formats::logical::CollectionName;
+use eyrie_milvus_formats::logical::meta::CollectionBackup;
 use serde_json::json;
 
 use super::Run;

@@ -14,8 +14,8 @@ use eyrie_api::client::{Address, CallError, Client, Config, Repeat, Tls, TlsFile
 use eyrie_api::milvus::FieldSchema;
 use eyrie_api::milvus_log::FieldIndex;
 use eyrie_api::pb::RangeRequest;
-use eyrie_milvus::logical::meta::{BackupInfo, CollectionBackup, IndexInfo};
-use eyrie_milvus::proto::SegmentInfo;
+use eyrie_milvus_formats::logical::meta::{BackupInfo, CollectionBackup, IndexInfo};
+use eyrie_milvus_formats::proto::SegmentInfo;
 use eyrie_object_storage::progress::Reporter;
 use prost::Message;
 use tokio::time::Instant;

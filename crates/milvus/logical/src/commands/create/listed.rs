@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use eyrie_api::milvus::PersistentSegmentInfo;
-use eyrie_milvus::logical::CollectionName;
+use eyrie_milvus_formats::logical::CollectionName;
 use serde_json::{Value, json};
 
 use super::Run;

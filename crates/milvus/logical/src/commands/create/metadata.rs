@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use eyrie_api::milvus as pb;
 use eyrie_basics::UnixMillis;
 use eyrie_basics::hex;
-use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::logical::manifest::{FailedCollection, MANIFEST_VERSION, Object, SEALED_VERSION};
-use eyrie_milvus::logical::meta::{
+use eyrie_milvus_formats::ids::HybridTs;
+use eyrie_milvus_formats::logical::manifest::{FailedCollection, MANIFEST_VERSION, Object, SEALED_VERSION};
+use eyrie_milvus_formats::logical::meta::{
     BackupInfo, CollectionBackup, DatabaseBackup, FORMAT_SEALED, FORMAT_SNAPSHOT, STATE_FAILED, STATE_SUCCESS,
 };
-use eyrie_milvus::logical::meta_files::{BACKUP, FULL, PARTITION, SEGMENT};
-use eyrie_milvus::logical::{Manifest, MetaFiles};
+use eyrie_milvus_formats::logical::meta_files::{BACKUP, FULL, PARTITION, SEGMENT};
+use eyrie_milvus_formats::logical::{Manifest, MetaFiles};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::ids;
 use futures::TryStreamExt;

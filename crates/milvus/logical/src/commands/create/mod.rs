@@ -26,9 +26,9 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, Once};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_milvus::logical::manifest::FailedCollection;
-use eyrie_milvus::logical::meta::{BackupInfo, Log};
-use eyrie_milvus::logical::{BackupName, CollectionName, Filter};
+use eyrie_milvus_formats::logical::manifest::FailedCollection;
+use eyrie_milvus_formats::logical::meta::{BackupInfo, Log};
+use eyrie_milvus_formats::logical::{BackupName, CollectionName, Filter};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::progress::Reporter;

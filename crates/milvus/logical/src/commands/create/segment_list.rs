@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use eyrie_api::milvus::PersistentSegmentInfo;
-use eyrie_milvus::logical::CollectionName;
-use eyrie_milvus::value::SegmentState;
+use eyrie_milvus_formats::logical::CollectionName;
+use eyrie_milvus_formats::value::SegmentState;
 use tokio::time::Instant;
 
 use super::Run;

@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use eyrie_api::milvus::PersistentSegmentInfo;
 use eyrie_basics::hex;
-use eyrie_milvus::binlog;
-use eyrie_milvus::ids::{FieldId, LogId};
-use eyrie_milvus::logical::manifest::Object;
-use eyrie_milvus::logical::meta::{CollectionBackup, FieldLogs, Log, SegmentBackup};
-use eyrie_milvus::logical::stored_segments::STORAGE_WITH_MANIFEST;
-use eyrie_milvus::logical::{CollectionName, Grouping, check_segment, layout};
-use eyrie_milvus::salvage::schema::TIME_FIELD;
-use eyrie_milvus::value::SegmentLevel;
-use eyrie_milvus::{LogKind, ObjectName};
+use eyrie_milvus_formats::binlog;
+use eyrie_milvus_formats::ids::{FieldId, LogId};
+use eyrie_milvus_formats::logical::manifest::Object;
+use eyrie_milvus_formats::logical::meta::{CollectionBackup, FieldLogs, Log, SegmentBackup};
+use eyrie_milvus_formats::logical::stored_segments::STORAGE_WITH_MANIFEST;
+use eyrie_milvus_formats::logical::{CollectionName, Grouping, check_segment, layout};
+use eyrie_milvus_formats::salvage::schema::TIME_FIELD;
+use eyrie_milvus_formats::value::SegmentLevel;
+use eyrie_milvus_formats::{LogKind, ObjectName};
 use eyrie_object_storage::bucket::{CopyCheck, Listed};
 use futures::{StreamExt, TryStreamExt};
 
@@ -248,7 +248,7 @@ impl Run<'_> {
                 segment.collection_id, segment.partition_id, segment.segment_id, log.log_id
             );
             let bytes = self.source.read_max(&key, LOG_LEN_MAX).await?;
-            let damaged = |bad: eyrie_milvus::Error| {
+            let damaged = |bad: eyrie_milvus_formats::Error| {
                 let next = "restore this object from another copy of the bucket; Milvus cannot read it either";
                 Error::new(ErrorKind::Damaged, format!("{key} in {}: {bad}", self.source)).advise(next).caused_by(bad)
             };

@@ -1,7 +1,7 @@
 //! Selects the databases and collections to back up.
 
 use eyrie_api::milvus as pb;
-use eyrie_milvus::logical::{CollectionName, Filter};
+use eyrie_milvus_formats::logical::{CollectionName, Filter};
 use eyrie_object_storage::progress::Reporter;
 
 use crate::client::milvus::{Milvus, Version};

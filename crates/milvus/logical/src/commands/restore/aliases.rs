@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_milvus::logical::CollectionName;
+use eyrie_milvus_formats::logical::CollectionName;
 
 use super::Run;
 use super::plan::Item;

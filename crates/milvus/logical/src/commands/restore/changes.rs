@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use eyrie_api::milvus as pb;
-use eyrie_milvus::logical::CollectionName;
-use eyrie_milvus::logical::meta::{BackupInfo, CollectionBackup, KeyValue};
+use eyrie_milvus_formats::logical::CollectionName;
+use eyrie_milvus_formats::logical::meta::{BackupInfo, CollectionBackup, KeyValue};
 use prost::Message;
 use serde::Deserialize;
 

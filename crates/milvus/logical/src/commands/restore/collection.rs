@@ -1,6 +1,6 @@
 //! Restores one collection: creates, fills, counts and loads it.
 
-use eyrie_milvus::logical::is_load_wanted;
+use eyrie_milvus_formats::logical::is_load_wanted;
 use eyrie_object_storage::ids;
 
 use super::left_to_do::LeftToDo;

@@ -8,11 +8,11 @@ mod long_texts;
 use std::ops::Range;
 
 use bytes::Bytes;
-use eyrie_milvus::binlog::{Column, Descriptor, FieldReader, Values};
-use eyrie_milvus::ids::FieldId;
-use eyrie_milvus::logical::meta::{CollectionSchema, FieldSchema, SegmentBackup};
-use eyrie_milvus::logical::{LiveRows, find_max_field_id, layout};
-use eyrie_milvus::salvage::schema::TIME_FIELD;
+use eyrie_milvus_formats::binlog::{Column, Descriptor, FieldReader, Values};
+use eyrie_milvus_formats::ids::FieldId;
+use eyrie_milvus_formats::logical::meta::{CollectionSchema, FieldSchema, SegmentBackup};
+use eyrie_milvus_formats::logical::{LiveRows, find_max_field_id, layout};
+use eyrie_milvus_formats::salvage::schema::TIME_FIELD;
 
 use self::folder::FolderWriter;
 use super::counts::rows_expire;
@@ -195,7 +195,7 @@ impl SegmentWriter<'_> {
         &self,
         field: &FieldSchema,
         rows: &Range<u64>,
-        read: &mut dyn FnMut(usize) -> Result<Column, eyrie_milvus::Error>,
+        read: &mut dyn FnMut(usize) -> Result<Column, eyrie_milvus_formats::Error>,
     ) -> Result<()> {
         let damaged = |cause| self.describe_damage(format!("field {}: {cause}", field.name));
         let SegmentBackup { collection_id: collection, partition_id: partition, segment_id: segment, .. } =

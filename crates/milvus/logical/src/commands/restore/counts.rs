@@ -2,7 +2,7 @@
 //!
 //! Milvus's statistics include deleted and expired rows until a compaction removes them; a query never does.
 
-use eyrie_milvus::row_bounds::{self, Counting, GivenRows};
+use eyrie_milvus_formats::row_bounds::{self, Counting, GivenRows};
 
 use super::Run;
 use super::import::advise_new_start;

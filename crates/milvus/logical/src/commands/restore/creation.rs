@@ -1,9 +1,9 @@
 //! Creates a collection with its fields and properties, in whichever way Milvus accepts each of them.
 
 use eyrie_api::milvus as pb;
-use eyrie_milvus::broadcast::TRUNCATING;
-use eyrie_milvus::logical::MAX_FIELD_ID;
-use eyrie_milvus::snapshot_jobs::PRESERVE_FIELD_IDS;
+use eyrie_milvus_formats::broadcast::TRUNCATING;
+use eyrie_milvus_formats::logical::MAX_FIELD_ID;
+use eyrie_milvus_formats::snapshot_jobs::PRESERVE_FIELD_IDS;
 use prost::Message;
 
 use super::import::REST_IMPORTS;

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_milvus::logical::meta::{ALL_PARTITIONS, SegmentBackup};
-use eyrie_milvus::logical::{Deletes, layout};
+use eyrie_milvus_formats::logical::meta::{ALL_PARTITIONS, SegmentBackup};
+use eyrie_milvus_formats::logical::{Deletes, layout};
 
 use super::Run;
 use super::plan::Item;

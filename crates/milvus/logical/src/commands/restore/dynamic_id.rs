@@ -1,7 +1,7 @@
 //! Completes the schemas of a backup that lacks the ID of a dynamic field, as one by Zilliz's program does.
 
-use eyrie_milvus::ids::FieldId;
-use eyrie_milvus::logical::{DynamicIdSearch, layout};
+use eyrie_milvus_formats::ids::FieldId;
+use eyrie_milvus_formats::logical::{DynamicIdSearch, layout};
 
 use super::{Item, Run};
 use crate::limits::CONVERTED_FILE_LEN_MAX;

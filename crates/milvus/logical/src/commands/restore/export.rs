@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use eyrie_api::milvus as pb;
-use eyrie_milvus::logical::CollectionName;
-use eyrie_milvus::logical::meta::{BackupInfo, FORMAT_SNAPSHOT};
+use eyrie_milvus_formats::logical::CollectionName;
+use eyrie_milvus_formats::logical::meta::{BackupInfo, FORMAT_SNAPSHOT};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
 use tokio::time::Instant;

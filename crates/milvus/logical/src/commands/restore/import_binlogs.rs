@@ -1,7 +1,7 @@
 //! Imports binlogs that are not part of a backup, at paths known to the caller.
 
 use eyrie_api::milvus as pb;
-use eyrie_milvus::logical::meta::FieldSchema;
+use eyrie_milvus_formats::logical::meta::FieldSchema;
 use eyrie_object_storage::progress::Reporter;
 
 use super::import::{Import, segment_path};

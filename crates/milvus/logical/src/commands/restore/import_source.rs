@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use eyrie_milvus::logical::BackupName;
-use eyrie_milvus::logical::meta::SegmentBackup;
+use eyrie_milvus_formats::logical::BackupName;
+use eyrie_milvus_formats::logical::meta::SegmentBackup;
 use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::Reporter;
 

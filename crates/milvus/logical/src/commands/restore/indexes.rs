@@ -1,8 +1,8 @@
 //! Drops and creates the indexes of a restored collection.
 
 use eyrie_api::milvus as pb;
-use eyrie_milvus::logical::meta::IndexInfo;
-use eyrie_milvus::logical::{CollectionName, is_vector_type};
+use eyrie_milvus_formats::logical::meta::IndexInfo;
+use eyrie_milvus_formats::logical::{CollectionName, is_vector_type};
 
 use super::Run;
 use super::left_to_do::LeftToDo;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eyrie_milvus::logical::{BackupName, incomplete_segments, layout};
+use eyrie_milvus_formats::logical::{BackupName, incomplete_segments, layout};
 use eyrie_object_storage::progress::Reporter;
 
 use super::plan::{Action, Item};

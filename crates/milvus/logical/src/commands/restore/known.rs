@@ -1,9 +1,9 @@
 //! Known problems of specific Milvus versions, reported before anything is changed.
 
-use eyrie_milvus::ReleaseFault;
-use eyrie_milvus::logical::layout;
-use eyrie_milvus::logical::meta::SegmentBackup;
-use eyrie_milvus::row_bounds::TTL;
+use eyrie_milvus_formats::ReleaseFault;
+use eyrie_milvus_formats::logical::layout;
+use eyrie_milvus_formats::logical::meta::SegmentBackup;
+use eyrie_milvus_formats::row_bounds::TTL;
 
 use super::import::COMMITS_IMPORTS;
 use super::plan::{Action, Item};

@@ -1,6 +1,6 @@
 //! The steps that Milvus has rejected, and that do not concern the rows.
 
-use eyrie_milvus::logical::CollectionName;
+use eyrie_milvus_formats::logical::CollectionName;
 
 use crate::{Error, ErrorKind, Result};
 

@@ -3,8 +3,8 @@
 use std::time::Instant;
 
 use eyrie_api::milvus as pb;
-use eyrie_milvus::logical::meta::{CollectionBackup, CollectionSchema, FieldSchema};
-use eyrie_milvus::logical::{CollectionName, is_load_wanted};
+use eyrie_milvus_formats::logical::meta::{CollectionBackup, CollectionSchema, FieldSchema};
+use eyrie_milvus_formats::logical::{CollectionName, is_load_wanted};
 
 use super::Run;
 use crate::client::request;

@@ -43,8 +43,8 @@ use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_api::milvus as pb;
-use eyrie_milvus::logical::meta::DatabaseBackup;
-use eyrie_milvus::logical::{BackupName, CollectionName, Manifest};
+use eyrie_milvus_formats::logical::meta::DatabaseBackup;
+use eyrie_milvus_formats::logical::{BackupName, CollectionName, Manifest};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;

@@ -7,13 +7,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eyrie_milvus::binlog::{Values, read_values};
-use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::logical::CollectionName;
-use eyrie_milvus::logical::meta::SegmentBackup;
-use eyrie_milvus::salvage::schema::TIME_FIELD;
-use eyrie_milvus::salvage::{PrimaryKey, Rows};
-use eyrie_milvus::undo::select_keys;
+use eyrie_milvus_formats::binlog::{Values, read_values};
+use eyrie_milvus_formats::ids::HybridTs;
+use eyrie_milvus_formats::logical::CollectionName;
+use eyrie_milvus_formats::logical::meta::SegmentBackup;
+use eyrie_milvus_formats::salvage::schema::TIME_FIELD;
+use eyrie_milvus_formats::salvage::{PrimaryKey, Rows};
+use eyrie_milvus_formats::undo::select_keys;
 use eyrie_text::plural;
 
 use super::import::{COMMITS_IMPORTS, REST_IMPORTS};
@@ -22,7 +22,7 @@ use crate::Result;
 use crate::client::request;
 use crate::limits::KEYS_PER_QUERY;
 use crate::repository::journal::{Head, Journal};
-use eyrie_milvus::row_bounds::TTL;
+use eyrie_milvus_formats::row_bounds::TTL;
 
 /// Maps the timestamps of a collection's rows to consecutive ones.
 pub(super) struct NewTimes {

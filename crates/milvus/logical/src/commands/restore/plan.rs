@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eyrie_milvus::logical::meta::{BackupInfo, CollectionBackup, CollectionSchema, FORMAT_SNAPSHOT, SegmentBackup};
-use eyrie_milvus::logical::{CollectionName, Filter, Grouping, Renames};
+use eyrie_milvus_formats::logical::meta::{
+    BackupInfo, CollectionBackup, CollectionSchema, FORMAT_SNAPSHOT, SegmentBackup,
+};
+use eyrie_milvus_formats::logical::{CollectionName, Filter, Grouping, Renames};
 
 use super::changes::Changes;
 use crate::{Error, ErrorKind, Result};

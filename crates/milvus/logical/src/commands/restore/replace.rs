@@ -6,7 +6,7 @@
 //!
 //! The journal has the IDs of both collections, so the same command resumes after any step.
 
-use eyrie_milvus::logical::CollectionName;
+use eyrie_milvus_formats::logical::CollectionName;
 
 use super::load::adopt_load;
 use super::swap::{Swap, find_replaced, temporary_name};

@@ -5,11 +5,11 @@
 
 use std::ops::RangeInclusive;
 
-use eyrie_milvus::binlog::{self, Parquet, read_values};
-use eyrie_milvus::ids::FieldId;
-use eyrie_milvus::logical::meta::SegmentBackup;
-use eyrie_milvus::logical::{Deletes, LiveRows, layout};
-use eyrie_milvus::salvage::schema::TIME_FIELD;
+use eyrie_milvus_formats::binlog::{self, Parquet, read_values};
+use eyrie_milvus_formats::ids::FieldId;
+use eyrie_milvus_formats::logical::meta::SegmentBackup;
+use eyrie_milvus_formats::logical::{Deletes, LiveRows, layout};
+use eyrie_milvus_formats::salvage::schema::TIME_FIELD;
 
 use super::Run;
 use super::deletes::{L0Deletes, l0_segments_of};
@@ -127,7 +127,7 @@ impl Run<'_> {
     }
 
     /// The error for a log that cannot be decoded.
-    pub(super) fn damaged(&self, log: &str, cause: &eyrie_milvus::Error) -> Error {
+    pub(super) fn damaged(&self, log: &str, cause: &eyrie_milvus_formats::Error) -> Error {
         Error::new(ErrorKind::Damaged, format!("{log} in {}: {cause}", self.source))
             .advise(VERIFY_BACKUP)
             .caused_by(cause.clone())

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use eyrie_milvus::logical::meta::SegmentBackup;
+use eyrie_milvus_formats::logical::meta::SegmentBackup;
 use futures::{StreamExt, TryStreamExt};
 
 use super::Run;

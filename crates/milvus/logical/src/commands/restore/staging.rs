@@ -3,10 +3,10 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use eyrie_milvus::binlog;
-use eyrie_milvus::ids::FieldId;
-use eyrie_milvus::logical::meta::SegmentBackup;
-use eyrie_milvus::logical::{Deletes, LiveRows, layout};
+use eyrie_milvus_formats::binlog;
+use eyrie_milvus_formats::ids::FieldId;
+use eyrie_milvus_formats::logical::meta::SegmentBackup;
+use eyrie_milvus_formats::logical::{Deletes, LiveRows, layout};
 use eyrie_object_storage::bucket::{Bucket, CopyCheck};
 use futures::{StreamExt, TryStreamExt};
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use eyrie_api::milvus as pb;
-use eyrie_milvus::binlog::{self, Column, Descriptor, EventKind, Log, Physical, Values};
-use eyrie_milvus::ids::FieldId;
-use eyrie_milvus::logical::bm25::{self, TermField};
-use eyrie_milvus::logical::layout;
-use eyrie_milvus::logical::meta::SegmentBackup;
+use eyrie_milvus_formats::binlog::{self, Column, Descriptor, EventKind, Log, Physical, Values};
+use eyrie_milvus_formats::ids::FieldId;
+use eyrie_milvus_formats::logical::bm25::{self, TermField};
+use eyrie_milvus_formats::logical::layout;
+use eyrie_milvus_formats::logical::meta::SegmentBackup;
 
 use super::{Item, Run};
 use crate::limits::ANALYZED_LEN_MAX;

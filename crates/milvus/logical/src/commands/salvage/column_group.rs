@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use eyrie_milvus::binlog::{self, Chunk, Column, Parquet, Physical, Values};
+use eyrie_milvus_formats::binlog::{self, Chunk, Column, Parquet, Physical, Values};
 use eyrie_object_storage::bucket::Bucket;
 
 use super::FoundSegment;

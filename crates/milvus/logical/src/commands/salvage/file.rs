@@ -1,13 +1,13 @@
 //! Reads a schema file: YAML or JSON from `salvage schema`, or the metadata of an old backup.
 
-use eyrie_milvus::logical::meta::{BackupInfo, CollectionBackup, CollectionSchema};
-use eyrie_milvus::salvage::schema::{Partition, Schema, of_backup};
+use eyrie_milvus_formats::logical::meta::{BackupInfo, CollectionBackup, CollectionSchema};
+use eyrie_milvus_formats::salvage::schema::{Partition, Schema, of_backup};
 use eyrie_text::yaml;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::{Error, ErrorKind, Result};
-use eyrie_milvus::row_bounds::TTL;
+use eyrie_milvus_formats::row_bounds::TTL;
 
 /// Reads a schema for the collection with this id. Accepts the edited output of `salvage schema`, the output of
 /// `milvus-backup get` for an old backup, and the collection or schema object within that.

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eyrie_milvus::binlog::{self, Ends, Parquet};
-use eyrie_milvus::ids::SegmentPath;
-use eyrie_milvus::salvage::schema::{
+use eyrie_milvus_formats::binlog::{self, Ends, Parquet};
+use eyrie_milvus_formats::ids::SegmentPath;
+use eyrie_milvus_formats::salvage::schema::{
     FIELD_FIRST, ObservedField, ObservedSchema, ROW_ID_FIELD, TIME_FIELD, is_field_name, type_name,
 };
 use eyrie_object_storage::bucket::Bucket;

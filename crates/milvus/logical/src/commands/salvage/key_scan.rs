@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eyrie_milvus::binlog::{Parquet, Values};
-use eyrie_milvus::ids::SegmentPath;
-use eyrie_milvus::salvage::schema::{ObservedSchema, ROW_ID_FIELD, TIME_FIELD};
-use eyrie_milvus::salvage::{
+use eyrie_milvus_formats::binlog::{Parquet, Values};
+use eyrie_milvus_formats::ids::SegmentPath;
+use eyrie_milvus_formats::salvage::schema::{ObservedSchema, ROW_ID_FIELD, TIME_FIELD};
+use eyrie_milvus_formats::salvage::{
     KeyChecksum, KeyPartition, KeyScan, PrimaryKey, Rows, SegmentCounts, SegmentOrder, read_deletes,
 };
 use eyrie_object_storage::bucket::Bucket;

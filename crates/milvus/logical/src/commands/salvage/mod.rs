@@ -6,7 +6,7 @@
 //!          selected rows of others, and column groups, as new binlogs ─▶ compare row counts and keys with the selection
 //! ```
 //!
-//! `eyrie_milvus::salvage` documents which results are certain and which are heuristic. The source bucket is never
+//! `eyrie_milvus_formats::salvage` documents which results are certain and which are heuristic. The source bucket is never
 //! written to; rewritten binlogs go to `salvage-temp-…` in the storage of the target Milvus.
 
 mod column_group;
@@ -22,11 +22,11 @@ mod unread;
 use std::collections::{BTreeMap, BTreeSet};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_milvus::LogKind;
-use eyrie_milvus::ids::{SegmentId, SegmentPath};
-use eyrie_milvus::logical::meta::ALL_PARTITIONS;
-use eyrie_milvus::salvage::schema::{ObservedField, ObservedSchema};
-use eyrie_milvus::salvage::{PrimaryKey, SegmentOrder};
+use eyrie_milvus_formats::LogKind;
+use eyrie_milvus_formats::ids::{SegmentId, SegmentPath};
+use eyrie_milvus_formats::logical::meta::ALL_PARTITIONS;
+use eyrie_milvus_formats::salvage::schema::{ObservedField, ObservedSchema};
+use eyrie_milvus_formats::salvage::{PrimaryKey, SegmentOrder};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_text::command;
 

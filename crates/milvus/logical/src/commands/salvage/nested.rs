@@ -1,9 +1,9 @@
-//! Finds the [subfolder](eyrie_milvus::local_storage) with the rows of a local storage that had another path once.
+//! Finds the [subfolder](eyrie_milvus_formats::local_storage) with the rows of a local storage that had another path once.
 
 use std::path::Path;
 
-use eyrie_milvus::local_storage::may_be_nested;
-use eyrie_milvus::{LogKind, ObjectRoot};
+use eyrie_milvus_formats::local_storage::may_be_nested;
+use eyrie_milvus_formats::{LogKind, ObjectRoot};
 use eyrie_object_storage::bucket::Bucket;
 
 /// Folders that are large, or have copies of logs: a logical backup, Milvus's cache and Woodpecker's logs.

@@ -8,12 +8,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_milvus::ids::SegmentPath;
-use eyrie_milvus::logical::CollectionName;
-use eyrie_milvus::logical::meta::{BackupInfo, CollectionBackup, FieldSchema, KeyValue, PartitionBackup};
-use eyrie_milvus::salvage::schema::Schema;
-use eyrie_milvus::salvage::{KeyChecksum, Rows};
-use eyrie_milvus::value::SegmentState;
+use eyrie_milvus_formats::ids::SegmentPath;
+use eyrie_milvus_formats::logical::CollectionName;
+use eyrie_milvus_formats::logical::meta::{BackupInfo, CollectionBackup, FieldSchema, KeyValue, PartitionBackup};
+use eyrie_milvus_formats::salvage::schema::Schema;
+use eyrie_milvus_formats::salvage::{KeyChecksum, Rows};
+use eyrie_milvus_formats::value::SegmentState;
 use eyrie_object_storage::bucket::CopyCheck;
 use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::Reporter;

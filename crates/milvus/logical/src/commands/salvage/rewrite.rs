@@ -3,9 +3,9 @@
 
 use std::ops::Range;
 
-use eyrie_milvus::binlog::{self, Column, Descriptor, Values};
-use eyrie_milvus::salvage::Rows;
-use eyrie_milvus::salvage::schema::{Schema, TIME_FIELD};
+use eyrie_milvus_formats::binlog::{self, Column, Descriptor, Values};
+use eyrie_milvus_formats::salvage::Rows;
+use eyrie_milvus_formats::salvage::schema::{Schema, TIME_FIELD};
 use eyrie_object_storage::bucket::Bucket;
 
 use super::FoundSegment;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_milvus::ids::{CollectionId, FieldId, LogId, PartitionId, SegmentId, SegmentPath};
-use eyrie_milvus::{LogKind, ObjectName};
+use eyrie_milvus_formats::ids::{CollectionId, FieldId, LogId, PartitionId, SegmentId, SegmentPath};
+use eyrie_milvus_formats::{LogKind, ObjectName};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use futures::TryStreamExt;
 

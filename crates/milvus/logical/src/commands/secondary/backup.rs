@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_milvus::logical::meta::{BackupInfo, CollectionBackup, FORMAT_SNAPSHOT, SegmentBackup};
+use eyrie_milvus_formats::logical::meta::{BackupInfo, CollectionBackup, FORMAT_SNAPSHOT, SegmentBackup};
 
 use super::message::{LogMessage, Wal, recorded};
 use crate::commands::create::physical;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use eyrie_api::milvus as pb;
 use eyrie_api::milvus_log as log;
-use eyrie_milvus::logical::is_load_wanted;
-use eyrie_milvus::logical::meta::{
+use eyrie_milvus_formats::logical::is_load_wanted;
+use eyrie_milvus_formats::logical::meta::{
     CollectionBackup, CollectionSchema, DatabaseBackup, IndexInfo, PartitionBackup, RbacMeta,
 };
 

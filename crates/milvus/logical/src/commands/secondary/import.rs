@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_milvus::logical::meta::{CollectionBackup, SegmentBackup};
+use eyrie_milvus_formats::logical::meta::{CollectionBackup, SegmentBackup};
 use tokio::time::Instant;
 
 use super::Run;

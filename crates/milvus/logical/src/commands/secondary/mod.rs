@@ -20,9 +20,9 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_api::milvus as pb;
-use eyrie_milvus::logical::is_load_wanted;
-use eyrie_milvus::logical::meta::{BackupInfo, DatabaseBackup};
-use eyrie_milvus::logical::{BackupName, CollectionName};
+use eyrie_milvus_formats::logical::is_load_wanted;
+use eyrie_milvus_formats::logical::meta::{BackupInfo, DatabaseBackup};
+use eyrie_milvus_formats::logical::{BackupName, CollectionName};
 use eyrie_object_storage::progress::Reporter;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};

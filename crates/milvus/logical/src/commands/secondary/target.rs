@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use eyrie_api::milvus as pb;
-use eyrie_milvus::logical::meta::BackupInfo;
+use eyrie_milvus_formats::logical::meta::BackupInfo;
 use tokio::time::Instant;
 
 use super::Options;

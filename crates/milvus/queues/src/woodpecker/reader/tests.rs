@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use eyrie_milvus::wal::WoodpeckerFormat;
+use eyrie_milvus_formats::wal::WoodpeckerFormat;
 use eyrie_object_storage::bucket::Action;
 use eyrie_object_storage::testing::faults::FaultInjector;
 use prost::Message as _;

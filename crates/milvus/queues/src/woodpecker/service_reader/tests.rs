@@ -103,7 +103,7 @@ impl Service {
     }
 
     async fn seal(&self, segment: i64, last: i64) {
-        let format = eyrie_milvus::wal::WoodpeckerFormat::V6;
+        let format = eyrie_milvus_formats::wal::WoodpeckerFormat::V6;
         let entries: Vec<_> = (0..=last).map(|entry| envelope(segment, entry)).collect();
         let (index, block) = encode_block(format, 0, 0, &entries).unwrap();
         let footer = Footer { is_compacted: true, blocks: vec![index] }.encode(format, Placement::Objects).unwrap();

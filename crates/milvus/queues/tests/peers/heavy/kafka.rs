@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use eyrie_message_queue::{
+use eyrie_milvus_formats::QueueKind;
+use eyrie_milvus_queues::{
     BrokerTls, ErrorKind, KafkaConfig, KafkaSasl, Needs, Preparation, Queue, QueueConfig, Retention, SaslMechanism,
 };
-use eyrie_milvus::QueueKind;
 use eyrie_object_storage::bucket::{Secret, SecretSource};
 use eyrie_test_support::brokers::Product;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

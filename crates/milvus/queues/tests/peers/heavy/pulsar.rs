@@ -3,8 +3,8 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use eyrie_message_queue::{BrokerTls, ErrorKind, Needs, Preparation, PulsarConfig, Queue, QueueConfig};
-use eyrie_milvus::QueueKind;
+use eyrie_milvus_formats::QueueKind;
+use eyrie_milvus_queues::{BrokerTls, ErrorKind, Needs, Preparation, PulsarConfig, Queue, QueueConfig};
 use eyrie_object_storage::bucket::{Secret, SecretSource};
 use eyrie_test_support::brokers::{Broker, PULSAR_TOKEN, Product};
 

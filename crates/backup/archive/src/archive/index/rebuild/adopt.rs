@@ -15,13 +15,13 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use eyrie_archive::names::{self, Encoding};
-use eyrie_archive::record::Stored;
-use eyrie_archive::{
+use eyrie_basics::UnixMillis;
+use eyrie_catalog::names::{self, Encoding};
+use eyrie_catalog::record::Stored;
+use eyrie_catalog::{
     Catalog, Entry, FileHash, HashKind, Index, Line, LivedMillis, ReferencedRange, Seq, Sha256, SourcePath, StoredPath,
 };
-use eyrie_basics::UnixMillis;
-use eyrie_milvus::object::is_written_again;
+use eyrie_milvus_formats::object::is_written_again;
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{Bucket, ByteRange, Hash, Hasher};
 use eyrie_object_storage::crypto::{Identities, open};

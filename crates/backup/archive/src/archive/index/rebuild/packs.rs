@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_archive::names::{self, PackId};
-use eyrie_archive::{Entry, Line};
+use eyrie_catalog::names::{self, PackId};
+use eyrie_catalog::{Entry, Line};
 use eyrie_paged::PagedList;
 
 use super::Reading;

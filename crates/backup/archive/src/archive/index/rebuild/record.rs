@@ -1,11 +1,11 @@
 //! Stores a rebuilt or merged index, and records it with the revisions that are incomplete.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::catalog::Totals;
-use eyrie_archive::record::{
+use eyrie_catalog::catalog::Totals;
+use eyrie_catalog::record::{
     DamagedFile, DeletionDone, Depth, HoleCause, HoleFound, INDEX_FILE_LOST, IndexMerged, Verified,
 };
-use eyrie_archive::{Catalog, Line, RecordBody, ReferencedRange, Seq, SourcePath, StoredPath, TimelineId};
+use eyrie_catalog::{Catalog, Line, RecordBody, ReferencedRange, Seq, SourcePath, StoredPath, TimelineId};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::PagedMap;
 use eyrie_text::{add_typed_flags, remove_typed_flags};

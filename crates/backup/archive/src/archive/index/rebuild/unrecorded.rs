@@ -1,7 +1,7 @@
 //! Finds index files whose catalog records are lost.
 
-use eyrie_archive::names::{self, Encoding};
-use eyrie_archive::{Catalog, Entry, Index, Line, RecordBody, ReferencedRange, Seq, StoredPath};
+use eyrie_catalog::names::{self, Encoding};
+use eyrie_catalog::{Catalog, Entry, Index, Line, RecordBody, ReferencedRange, Seq, StoredPath};
 use eyrie_object_storage::bucket::{Bucket, ByteRange};
 use eyrie_object_storage::crypto::{Identities, open};
 use futures::TryStreamExt;

@@ -1,8 +1,8 @@
 use std::time::Duration;
 
-use eyrie_archive::TimelineId;
-use eyrie_message_queue::Message;
-use eyrie_milvus::ids::HybridTs;
+use eyrie_catalog::TimelineId;
+use eyrie_milvus_formats::ids::HybridTs;
+use eyrie_milvus_queues::Message;
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::testing::faults::FaultInjector;
 use tokio::time::Instant;

@@ -1,6 +1,6 @@
-use eyrie_archive::UnixMillis;
-use eyrie_milvus::logical::meta::{CollectionSchema, FieldSchema};
-use eyrie_milvus::wal::Properties;
+use eyrie_catalog::UnixMillis;
+use eyrie_milvus_formats::logical::meta::{CollectionSchema, FieldSchema};
+use eyrie_milvus_formats::wal::Properties;
 use prost::encoding::{bytes, uint64};
 
 use super::*;

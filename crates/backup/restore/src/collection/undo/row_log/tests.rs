@@ -1,7 +1,7 @@
-use eyrie_archive::RecordBody;
-use eyrie_archive::record::{self, ChannelMark, Opened, RowLogStart, RowStop, RowsCut, RowsMerged, RowsStopped};
-use eyrie_milvus::wal::{LogPositions, describe_tick};
-use eyrie_milvus::{Roots, proto};
+use eyrie_catalog::RecordBody;
+use eyrie_catalog::record::{self, ChannelMark, Opened, RowLogStart, RowStop, RowsCut, RowsMerged, RowsStopped};
+use eyrie_milvus_formats::wal::{LogPositions, describe_tick};
+use eyrie_milvus_formats::{Roots, proto};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_test_support::assert_says;

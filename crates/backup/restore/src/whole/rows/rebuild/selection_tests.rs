@@ -2,11 +2,11 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use eyrie_archive::UnixMillis;
-use eyrie_milvus::Roots;
-use eyrie_milvus::ids::CollectionId;
-use eyrie_milvus::wal::LogPositions;
-use eyrie_repository::findings::RowWarning;
+use eyrie_archive::findings::RowWarning;
+use eyrie_catalog::UnixMillis;
+use eyrie_milvus_formats::Roots;
+use eyrie_milvus_formats::ids::CollectionId;
+use eyrie_milvus_formats::wal::LogPositions;
 
 use super::*;
 use crate::whole::rows::ArchivedRows;

@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
-use eyrie_milvus::binlog::{Column, FieldReader, Parquet, Values};
-use eyrie_milvus::ids::FieldId;
-use eyrie_milvus::logical::bm25::TermField;
-use eyrie_milvus::logical::layout;
-use eyrie_milvus::logical::meta::{FieldSchema, SegmentFolder};
-use eyrie_milvus::long_texts::{TEXT, TextColumn};
+use eyrie_milvus_formats::binlog::{Column, FieldReader, Parquet, Values};
+use eyrie_milvus_formats::ids::FieldId;
+use eyrie_milvus_formats::logical::bm25::TermField;
+use eyrie_milvus_formats::logical::layout;
+use eyrie_milvus_formats::logical::meta::{FieldSchema, SegmentFolder};
+use eyrie_milvus_formats::long_texts::{TEXT, TextColumn};
 
 use super::SegmentWriter;
 use super::long_texts::LongTextReader;
@@ -162,7 +162,7 @@ impl<'f> FolderWriter<'f> {
     /// A part has at most the rows of one binlog, so they are asked for once.
     async fn write_part(&self, field: &FieldSchema, part: &Range<u64>, column: Column) -> Result<()> {
         let mut column = Some(column);
-        let mut take = |_: usize| column.take().ok_or(eyrie_milvus::Error::binlog("it has too many rows"));
+        let mut take = |_: usize| column.take().ok_or(eyrie_milvus_formats::Error::binlog("it has too many rows"));
         self.writer.write_field(field, part, &mut take).await
     }
 
@@ -185,7 +185,7 @@ impl GroupReader {
 
     /// Each field must be read in all parts, and all fields in one part before any in the next.
     async fn read(&mut self, writer: &SegmentWriter<'_>, field: i64, part: &Range<u64>) -> Result<Column> {
-        let damaged = |cause: eyrie_milvus::Error| writer.describe_damage(format!("field {field}: {cause}"));
+        let damaged = |cause: eyrie_milvus_formats::Error| writer.describe_damage(format!("field {field}: {cause}"));
         while self.end <= part.start {
             let (path, rows) = self.files.pop_front().ok_or_else(|| writer.describe_damage("a file is missing"))?;
             // A file can have gigabytes, so it is freed before the next one is read.

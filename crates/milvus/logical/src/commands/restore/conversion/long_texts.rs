@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eyrie_milvus::ids::FieldId;
-use eyrie_milvus::logical::layout;
-use eyrie_milvus::logical::meta::SegmentFolder;
-use eyrie_milvus::long_texts::{LongText, LongTextFile};
+use eyrie_milvus_formats::ids::FieldId;
+use eyrie_milvus_formats::logical::layout;
+use eyrie_milvus_formats::logical::meta::SegmentFolder;
+use eyrie_milvus_formats::long_texts::{LongText, LongTextFile};
 use futures::{StreamExt, TryStreamExt};
 
 use super::SegmentWriter;
@@ -75,7 +75,7 @@ impl<'r> LongTextReader<'r> {
         let path = layout::long_text_file(writer.segment, FieldId(field), file);
         let len = file.log_size.unsigned_abs();
 
-        let damaged = |cause: eyrie_milvus::Error| writer.run.damaged(&path, &cause);
+        let damaged = |cause: eyrie_milvus_formats::Error| writer.run.damaged(&path, &cause);
         let tail = writer.run.read_log_range(&path, len.saturating_sub(LONG_TEXT_TAIL_LEN)..len).await?;
         let footer = match LongTextFile::of_tail(&tail, len).map_err(damaged)? {
             Some(footer) => footer,

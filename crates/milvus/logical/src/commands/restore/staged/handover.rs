@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use eyrie_api::milvus as pb;
-use eyrie_milvus::logical::CollectionName;
+use eyrie_milvus_formats::logical::CollectionName;
 
 use super::import::{StagedRestore, taken_meanwhile};
 use super::progress::{Replaced, Verified};

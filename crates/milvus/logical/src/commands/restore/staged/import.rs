@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_milvus::logical::{BackupName, CollectionName};
+use eyrie_milvus_formats::logical::{BackupName, CollectionName};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
 use futures::{StreamExt, TryStreamExt};

@@ -22,9 +22,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_milvus::logical::meta::{BackupInfo, IndexInfo};
-use eyrie_milvus::logical::{BackupName, CollectionName, is_vector_type};
-use eyrie_milvus::restore_names::target_of_temporary;
+use eyrie_milvus_formats::logical::meta::{BackupInfo, IndexInfo};
+use eyrie_milvus_formats::logical::{BackupName, CollectionName, is_vector_type};
+use eyrie_milvus_formats::restore_names::target_of_temporary;
 use eyrie_object_storage::bucket::BucketConfig;
 
 pub use self::import::{StagedOutcome, StagedRestore};

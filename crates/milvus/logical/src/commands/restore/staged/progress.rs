@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_milvus::grants::Grant;
+use eyrie_milvus_formats::grants::Grant;
 use eyrie_object_storage::bucket::Bucket;
 use serde::{Deserialize, Serialize};
 
@@ -95,7 +95,7 @@ impl Progress {
 
 #[cfg(test)]
 mod tests {
-    use eyrie_milvus::logical::CollectionName;
+    use eyrie_milvus_formats::logical::CollectionName;
 
     use super::*;
     use crate::commands::archived::ArchivedCollection;

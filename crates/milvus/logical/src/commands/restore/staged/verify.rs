@@ -1,6 +1,6 @@
 //! Loads the imported rows as they were loaded at the source, counts them and searches them.
 
-use eyrie_milvus::logical::{CollectionName, is_load_wanted};
+use eyrie_milvus_formats::logical::{CollectionName, is_load_wanted};
 use tokio::time::Instant;
 
 use super::import::StagedRestore;
