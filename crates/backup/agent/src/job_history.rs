@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use eyrie_api::backoff::Backoff;
 use eyrie_archive::archive::state_file;
 use eyrie_archive::config::AgentSection;
-use eyrie_basics::UnixMillis;
+use eyrie_basics::{Backoff, UnixMillis};
 use serde::{Deserialize, Serialize};
 
 use crate::bucket::BucketDamage;

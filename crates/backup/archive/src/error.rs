@@ -225,7 +225,7 @@ impl Error {
     }
 
     /// Keeps the advice of the error, and what is safe unless `kind` says that.
-    pub(crate) fn of_disk(kind: ErrorKind, error: &eyrie_disk::Error) -> Self {
+    pub fn of_disk(kind: ErrorKind, error: &eyrie_disk::Error) -> Self {
         let safe = if kind.safe().is_empty() { error.kind.safe() } else { "" };
         let remedy = error.next_step().map(|next| Arc::new(next.into()));
         Self { remedy, ..Self::new(kind, eyrie_text::error_line(&error.what, safe, None)) }
@@ -302,6 +302,12 @@ impl From<eyrie_catalog::Error> for Error {
         };
         let remedy = error.next_step().map(|next| Arc::new(next.into()));
         Self { remedy, ..Self::new(kind, &error.what) }.caused_by(error)
+    }
+}
+
+impl From<eyrie_basics::InvalidText> for Error {
+    fn from(error: eyrie_basics::InvalidText) -> Self {
+        eyrie_catalog::Error::from(error).into()
     }
 }
 

@@ -1,7 +1,9 @@
 //! The error type of this crate. [`Damage`] and [`Fault`] are findings: reading continues after them.
 
-use std::{borrow::Cow, fmt};
+use std::borrow::Cow;
+use std::fmt;
 
+use eyrie_basics::InvalidText;
 use eyrie_text::command;
 
 use crate::catalog::{Damage, Fault};
@@ -72,11 +74,6 @@ impl Error {
         Self { damage, ..Self::new(ErrorKind::NoBeginning, what) }
     }
 
-    /// `text` is not what was `expected`, such as "a nonce".
-    pub(crate) fn invalid_text(expected: &str, text: &str, why: &str) -> Self {
-        Self::new(ErrorKind::InvalidText, format!("{text:?} is not {expected}: {why}"))
-    }
-
     pub(crate) fn rejected(why: impl fmt::Display) -> Self {
         Self::new(ErrorKind::RecordRejected, format!("the record was not written: {why}"))
     }
@@ -94,6 +91,12 @@ impl Error {
     /// Advice for the user.
     pub fn next_step(&self) -> Option<&str> {
         self.next.as_deref()
+    }
+}
+
+impl From<InvalidText> for Error {
+    fn from(error: InvalidText) -> Self {
+        Self::new(ErrorKind::InvalidText, error.to_string())
     }
 }
 

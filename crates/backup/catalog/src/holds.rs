@@ -1,14 +1,15 @@
 //! Holds: points in time that retention keeps until they are released.
 
-use std::{borrow::Cow, fmt, str::FromStr};
+use std::borrow::Cow;
+use std::fmt;
+use std::str::FromStr;
 
+use eyrie_basics::{InvalidText, stored_as_text};
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    Error, ErrorKind,
-    catalog::Catalog,
-    ids::{Revision, TimelineId, UnixMillis, stored_as_text},
-};
+use crate::catalog::Catalog;
+use crate::ids::{Revision, TimelineId, UnixMillis};
+use crate::{Error, ErrorKind};
 
 /// Maximum length of a label in bytes.
 const LABEL_BYTES_MAX: usize = 63;
@@ -148,7 +149,7 @@ impl FromStr for Label {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        let invalid = |why| Error::invalid_text("a label", &text.chars().take(80).collect::<String>(), why);
+        let invalid = |why| Error::from(InvalidText::new("a label", text, why));
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
         let has_letter_first = text.starts_with(|first: char| first.is_ascii_alphabetic());
         if !has_letter_first || text.len() > LABEL_BYTES_MAX || !text.bytes().all(is_allowed) {

@@ -13,7 +13,6 @@
 //! The index also records which revisions reference an object. So retention needs no key to decrypt old metadata, and a
 //! restore finds the version that matches its revision.
 
-mod blocks;
 mod parts;
 mod proof;
 mod table;
@@ -21,20 +20,17 @@ mod table;
 use std::borrow::Borrow;
 use std::io::BufRead;
 
+pub use eyrie_basics::Blocks;
 use serde::{Deserialize, Serialize};
 
-pub use self::blocks::Blocks;
 pub use self::parts::{Part, PartList, split_into_parts};
 pub use self::proof::Proof;
 pub use self::table::{Index, apply_line};
-use crate::{
-    Error, ErrorKind,
-    hash::{FileHash, HashKind},
-    ids::{LivedMillis, Revision, Sha256, SourcePath, TimelineId},
-    limits::{FIRST_INDEX_FORMAT, INDEX_FORMAT, VERSIONED_INDEX_FORMAT},
-    names::{self, Version},
-    record::Stored,
-};
+use crate::ids::{LivedMillis, Revision, Sha256, SourcePath, TimelineId};
+use crate::limits::{FIRST_INDEX_FORMAT, INDEX_FORMAT, VERSIONED_INDEX_FORMAT};
+use crate::names::{self, Version};
+use crate::record::Stored;
+use crate::{Error, ErrorKind, FileHash, HashKind};
 
 /// A mirrored object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -42,11 +42,13 @@ pub mod verdict;
 pub mod verify;
 pub mod view;
 
+pub use eyrie_basics::{FileHash, HashKind};
+
 pub use self::{
     catalog::{Catalog, Damage, Draft, Fault, Reading, Start, Timeline},
     encryption::KeysNeeded,
     error::{Error, ErrorKind},
-    hash::{FileHash, HashKind},
+    hash::{allows_hash_kind, choose_hash_kind},
     ids::{ArchiveId, LivedMillis, Revision, Seq, Sha256, SourcePath, StoredPath, TimelineId, UnixMillis, WriterId},
     index::{Entry, Index, Line, ReferencedRange},
     installations::{Archived, Installation, Installations},

@@ -33,9 +33,6 @@ pub const RECORD_BYTES_MAX: usize = 1 << 20;
 /// Maximum length of a stored path or a source path in bytes; object stores allow 1024.
 pub const PATH_BYTES_MAX: usize = 1024;
 
-/// Maximum length of an id or key fingerprint in bytes.
-pub const WORD_BYTES_MAX: usize = 200;
-
 /// Maximum number of names in one record (missing objects, damaged files).
 pub const NAMED_MAX: usize = 100;
 

@@ -14,6 +14,8 @@
 //! ```
 //! Each writer generates its own nonce, so a file that a killed writer left behind never collides with a new one.
 
+pub use eyrie_basics::Encoding;
+use eyrie_basics::InvalidText;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
@@ -56,33 +58,6 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'@')
     .remove(b'/');
 
-/// Compression and encryption of a stored file, as given by the suffixes of its name; the outermost comes last.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Encoding {
-    /// Compressed with zstd.
-    pub zstd: bool,
-    /// Encrypted with age, after compression.
-    pub age: bool,
-}
-
-impl Encoding {
-    /// The file name suffix.
-    pub fn ending(self) -> &'static str {
-        match (self.zstd, self.age) {
-            (false, false) => "",
-            (true, false) => ".zst",
-            (false, true) => ".age",
-            (true, true) => ".zst.age",
-        }
-    }
-
-    /// Parses the suffixes of `name`.
-    pub fn of(name: &StoredPath) -> Self {
-        let (inner, age) = strip(name.as_str(), ".age");
-        Self { zstd: strip(inner, ".zst").1, age }
-    }
-}
-
 fn strip<'a>(name: &'a str, ending: &str) -> (&'a str, bool) {
     name.strip_suffix(ending).map_or((name, false), |rest| (rest, true))
 }
@@ -112,7 +87,7 @@ pub fn checkpoint_seq(name: &str) -> Option<Seq> {
 /// # Errors
 /// The nonce is not 1 to 64 letters and digits.
 pub fn full(timeline: TimelineId, revision: Revision, nonce: &str, wrap: Encoding) -> Result<StoredPath, Error> {
-    StoredPath::new(format!("{FULL}{:04}/{:016}-{}.snap{}", timeline.0, revision.0, word(nonce)?, wrap.ending()))
+    Ok(StoredPath::new(format!("{FULL}{:04}/{:016}-{}.snap{}", timeline.0, revision.0, word(nonce)?, wrap.ending()))?)
 }
 
 /// The name of a change-log segment.
@@ -127,7 +102,7 @@ pub fn tail(
     wrap: Encoding,
 ) -> Result<StoredPath, Error> {
     let (first, last, nonce) = (first.0, last.0, word(nonce)?);
-    StoredPath::new(format!("{TAIL}{:04}/{first:016}-{last:016}-{nonce}.tail{}", timeline.0, wrap.ending()))
+    Ok(StoredPath::new(format!("{TAIL}{:04}/{first:016}-{last:016}-{nonce}.tail{}", timeline.0, wrap.ending()))?)
 }
 
 /// The name of a file of a row log, with the numbers of its first and last part.
@@ -135,7 +110,7 @@ pub fn tail(
 /// # Errors
 /// The nonce is not 1 to 64 letters and digits.
 pub fn rows(timeline: TimelineId, first: u64, last: u64, nonce: &str) -> Result<StoredPath, Error> {
-    StoredPath::new(format!("{ROWS}{:04}/{first:012}-{last:012}-{}.rows", timeline.0, word(nonce)?))
+    Ok(StoredPath::new(format!("{ROWS}{:04}/{first:012}-{last:012}-{}.rows", timeline.0, word(nonce)?))?)
 }
 
 /// The name of an index file. `after` is the newest record at the time of writing, so that names sort by age.
@@ -143,7 +118,7 @@ pub fn rows(timeline: TimelineId, first: u64, last: u64, nonce: &str) -> Result<
 /// # Errors
 /// The nonce is not 1 to 64 letters and digits.
 pub fn index(after: Seq, nonce: &str, wrap: Encoding) -> Result<StoredPath, Error> {
-    StoredPath::new(format!("{INDEX}{:012}-{}.jsonl{}", after.0, word(nonce)?, wrap.ending()))
+    Ok(StoredPath::new(format!("{INDEX}{:012}-{}.jsonl{}", after.0, word(nonce)?, wrap.ending()))?)
 }
 
 /// The name of the list of a large index file's parts; otherwise like [`index`].
@@ -151,7 +126,7 @@ pub fn index(after: Seq, nonce: &str, wrap: Encoding) -> Result<StoredPath, Erro
 /// # Errors
 /// The nonce is not 1 to 64 letters and digits.
 pub fn index_list(after: Seq, nonce: &str) -> Result<StoredPath, Error> {
-    StoredPath::new(format!("{INDEX}{:012}-{}{PARTS}", after.0, word(nonce)?))
+    Ok(StoredPath::new(format!("{INDEX}{:012}-{}{PARTS}", after.0, word(nonce)?))?)
 }
 
 /// The name of a part of the index file with this list.
@@ -159,7 +134,7 @@ pub fn index_list(after: Seq, nonce: &str) -> Result<StoredPath, Error> {
 /// # Errors
 /// The nonce is not 1 to 64 letters and digits.
 pub fn index_part(after: Seq, nonce: &str, number: usize, wrap: Encoding) -> Result<StoredPath, Error> {
-    StoredPath::new(format!("{INDEX}{:012}-{}/{number:06}.jsonl{}", after.0, word(nonce)?, wrap.ending()))
+    Ok(StoredPath::new(format!("{INDEX}{:012}-{}/{number:06}.jsonl{}", after.0, word(nonce)?, wrap.ending()))?)
 }
 
 /// The folder with the parts of an index file, with a trailing slash; `None` unless `list` is a list of parts.
@@ -268,7 +243,7 @@ fn object_name(source: &SourcePath, copy: &str, version: Option<Version>, wrap: 
         name.push_str(&format!("{VERSION}{:04}-{:016}", timeline.0, revision.0));
     }
     name.push_str(wrap.ending());
-    StoredPath::new(name)
+    Ok(StoredPath::new(name)?)
 }
 
 /// Parses the version in an object's name.
@@ -343,11 +318,7 @@ fn made(name: String) -> StoredPath {
 
 fn word(nonce: &str) -> Result<&str, Error> {
     if nonce.is_empty() || nonce.len() > 64 || !nonce.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
-        return Err(Error::invalid_text(
-            "a nonce",
-            &nonce.chars().take(80).collect::<String>(),
-            "it must be 1 to 64 letters and digits",
-        ));
+        return Err(InvalidText::new("a nonce", nonce, "it must be 1 to 64 letters and digits").into());
     }
     Ok(nonce)
 }

@@ -5,17 +5,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    Error,
-    catalog::Catalog,
-    codec,
-    ids::{Sha256, StoredPath},
-    index::Entry,
-    limits::{BLAKE3_FORMAT, FIRST_RECEIPT_FORMAT},
-    names,
-    shard::Shard,
-    verify::file_of,
-};
+use crate::catalog::Catalog;
+use crate::ids::{Sha256, StoredPath};
+use crate::index::Entry;
+use crate::limits::{BLAKE3_FORMAT, FIRST_RECEIPT_FORMAT};
+use crate::shard::Shard;
+use crate::verify::file_of;
+use crate::{Error, allows_hash_kind, codec, names};
 
 /// How the names of receipts begin.
 const PREFIX: &str = "shards/take-";
@@ -67,7 +63,7 @@ pub struct ReceiptName {
 impl Receipt {
     /// Its file, before compression.
     pub fn encode(&self) -> Vec<u8> {
-        let is_readable = |copy: &ShardCopy| copy.entry.hash.kind().is_allowed_in(FIRST_RECEIPT_FORMAT);
+        let is_readable = |copy: &ShardCopy| allows_hash_kind(FIRST_RECEIPT_FORMAT, copy.entry.hash.kind());
         let format = if self.copies.iter().all(is_readable) { FIRST_RECEIPT_FORMAT } else { BLAKE3_FORMAT };
         codec::encode_state(format, self)
     }

@@ -33,7 +33,7 @@ pub use self::rows::{
     UnseenRows,
 };
 pub use self::write_check::{CheckState, CheckedWrites, MissingWrites, NamedPoint, WriteCheck};
-use crate::hash::FileHash;
+use crate::FileHash;
 use crate::holds::{Held, Released};
 use crate::ids::{ArchiveId, Revision, Seq, Sha256, SourcePath, StoredPath, TimelineId, UnixMillis, WriterId};
 use crate::keys::KeysChanged;

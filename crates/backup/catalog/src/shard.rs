@@ -3,9 +3,10 @@
 use std::fmt;
 use std::str::FromStr;
 
+use eyrie_basics::stored_as_text;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{Sha256, stored_as_text};
+use crate::ids::Sha256;
 use crate::limits::{SHARD_WEIGHT_OF_OBJECT, SHARDS_MAX};
 
 /// One of several shares, written `I/N` with `I` from 1 to `N`.

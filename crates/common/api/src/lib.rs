@@ -1,8 +1,7 @@
-//! gRPC messages and stubs of etcd and Milvus, an etcd client, and pauses between retries.
+//! gRPC messages and stubs of etcd and Milvus, and an etcd client.
 //!
 //! The code in `generated/` is created from `proto/` by `EYRIE_BLESS=1 cargo test -p eyrie-api generated::`.
 
-pub mod backoff;
 pub mod client;
 pub mod connection;
 pub mod draining_body;

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
+use eyrie_tls::{TlsFileError, identity};
 use rustls::ServerConfig;
 use rustls::crypto::ring;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
-use crate::client::{TlsFileError, identity};
 use crate::connection::Connection;
 use crate::sites::Sites;
 

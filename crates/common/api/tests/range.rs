@@ -5,10 +5,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use eyrie_api::client::{Address, Client, Config, Tls, TlsFiles};
+use eyrie_api::client::{Address, Client, Config};
 use eyrie_api::mvccpb::KeyValue;
 use eyrie_api::pb::kv_server::{Kv, KvServer};
 use eyrie_api::pb::{self, RangeRequest, RangeResponse, RangeStreamResponse};
+use eyrie_tls::{Tls, TlsFiles};
 use tokio_stream::Stream;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status};

@@ -1,10 +1,23 @@
-//! What all parts share: revisions, wall-clock times, hexadecimal text, and a guard against panics of libraries.
+//! Small values that several parts share: revisions, times, hashes and pauses between retries. Also a guard against panics
+//! of libraries.
 
+mod backoff;
+mod blocks;
+pub mod checked_text;
+mod encoding;
+mod hash;
 mod panics;
+mod period;
 mod revision;
 mod time;
 
+pub use backoff::Backoff;
+pub use blocks::Blocks;
+pub use checked_text::{InvalidText, WriterId};
+pub use encoding::Encoding;
+pub use hash::{Blake3, FileHash, HashKind, Sha256};
 pub use panics::{EXIT_DAMAGED, catch_panic};
+pub use period::Period;
 pub use revision::Revision;
 pub use time::UnixMillis;
 

@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::sync::LazyLock;
 
-use eyrie_catalog::WriterId;
+use eyrie_basics::WriterId;
 
 /// Returns `bytes` random bytes in hex.
 ///

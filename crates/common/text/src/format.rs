@@ -79,6 +79,14 @@ pub fn error_line(what: &str, safe: &str, next: Option<&str>) -> String {
     safe_text(&[what, safe, &next].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(". "))
 }
 
+/// An OS error in Go's format: without the error number, starting in lower case.
+pub fn os_error(error: &std::io::Error) -> String {
+    let text = error.to_string();
+    let text = text.split(" (os error").next().unwrap_or_default();
+    let mut chars = text.chars();
+    chars.next().map(|first| first.to_lowercase().chain(chars).collect()).unwrap_or_default()
+}
+
 /// Escapes what could change a terminal or the order of text, or is invisible: control characters, direction marks and
 /// bytes that are not UTF-8.
 pub fn printable(name: impl AsRef<[u8]>) -> String {

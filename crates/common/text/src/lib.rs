@@ -27,8 +27,8 @@ pub use command::{
 };
 pub use error::{Flaw, ReadError};
 pub use format::{
-    ROW_RANGES_NOTE, byte_size, count_range, describe_lost_writes, error_line, error_message, plural, plural_range,
-    printable, shell_word,
+    ROW_RANGES_NOTE, byte_size, count_range, describe_lost_writes, error_line, error_message, os_error, plural,
+    plural_range, printable, shell_word,
 };
 pub use output::{safe_json, safe_text};
 pub use pem::{pem, read_pem};

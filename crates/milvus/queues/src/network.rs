@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use eyrie_api::backoff::Backoff;
+use eyrie_basics::Backoff;
 use eyrie_object_storage::bucket::{Secret, SecretSource, plain_cause};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -75,8 +75,8 @@ impl BrokerTls {
     }
 
     fn read(&self) -> Result<ClientConfig> {
-        let mut config = eyrie_api::client::Tls::trusting(self.ca_file.as_deref())
-            .map_err(|error| Error::of(ErrorKind::Config, error))?;
+        let mut config =
+            eyrie_tls::Tls::trusting(self.ca_file.as_deref()).map_err(|error| Error::of(ErrorKind::Config, error))?;
         let (Some(cert), Some(key)) = (&self.cert_file, &self.key_file) else { return Ok(config) };
 
         let invalid = |path: &Path| Error::config(format!("cannot use {}", path.display()));

@@ -3,18 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use eyrie_api::client::{Address, CallError, Client, Config, Deadline, Tls, TlsFiles, User};
+use eyrie_api::client::{Address, CallError, Client, Config, Deadline, User};
+use eyrie_tls::{Tls, TlsFiles};
 use tokio::time::Instant;
 use tonic::metadata::AsciiMetadataValue;
 
-use crate::Local;
 use crate::cli::{CommandPath, Parsed};
 use crate::commands::{password, watch_args};
 use crate::exit::{self, Failure};
-use crate::globals;
 use crate::print::{self, Columns, Format, Printer};
 use crate::tree::Run;
 use crate::zaplog::Logger;
+use crate::{Local, globals};
 
 /// An invocation of the program.
 pub(crate) struct Context {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use eyrie_api::client::{Address, Client, Config as ClientConfig, Repeat, Tls, TlsFiles, User};
+use eyrie_api::client::{Address, Client, Config as ClientConfig, Repeat, User};
 use eyrie_api::pb::auth_client::AuthClient;
 use eyrie_api::pb::{AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, PutRequest};
 use eyrie_archive::Archive;
@@ -19,6 +19,7 @@ use eyrie_catalog::{Catalog, PointInTime, RestoreRequest, Revision, Scope};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl, SecretSource};
 use eyrie_object_storage::progress;
 use eyrie_test_support::phrase;
+use eyrie_tls::{Tls, TlsFiles};
 use eyrie_unguarded::Unguarded;
 use eyrie_unguarded::archive::catalog::OpenOptions;
 use tokio::net::{TcpListener, TcpStream};

@@ -19,10 +19,11 @@ use std::sync::Arc;
 
 use async_recursion::async_recursion as boxed;
 pub use compare_members::{MemberComparison, MemberDigest};
-use eyrie_api::client::{Address, CallError, Client, Config, Repeat, Tls, TlsFiles, User};
+use eyrie_api::client::{Address, CallError, Client, Config, Repeat, User};
 use eyrie_api::pb::AuthStatusRequest;
 use eyrie_api::unary::Unary;
 use eyrie_catalog::record::AuthState;
+use eyrie_tls::{Tls, TlsFiles};
 pub use failure::unreachable;
 pub use live_records::{LiveSummary, count_and_hash};
 pub use members::Member;

@@ -5,10 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_api::backoff::Backoff;
 use eyrie_archive::config::Config;
 use eyrie_archive::{Archive, Result, Unguarded};
-use eyrie_basics::UnixMillis;
+use eyrie_basics::{Backoff, UnixMillis};
 use eyrie_catalog::limits::TRAFFIC_PERIOD_MS;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, Traffic};
 use serde::{Deserialize, Serialize};

@@ -12,13 +12,12 @@ use eyrie_archive::milvus_bucket::proofs::prove;
 use eyrie_archive::{Error, ErrorKind};
 use eyrie_catalog::names::{self, Encoding, Nonce, PackId, Packed, Version};
 use eyrie_catalog::record::Stored;
-use eyrie_catalog::{Entry, FileHash, HashKind, LivedMillis, SourcePath, StoredPath};
+use eyrie_catalog::{Entry, FileHash, HashKind, LivedMillis, SourcePath, StoredPath, choose_hash_kind};
 use eyrie_milvus_formats::file_ends::{END_LEN, FileEnd, ends_with_zeros, is_zeroed, marks_its_end, parse_log_path};
 use eyrie_milvus_formats::rebuild::is_derived;
-use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{Bucket, ByteRange, CopyCheck, Created, Reading, Stat, Written};
 use eyrie_object_storage::crypto::{Compress, Recipients, seal};
-use eyrie_object_storage::ids;
+use eyrie_object_storage::{self as storage, ids};
 use futures::{StreamExt, TryStreamExt};
 
 use super::tracker::{Content, Miss, Wanted, What};
@@ -130,7 +129,7 @@ impl Copier {
         } else {
             reading
         };
-        let kind = HashKind::for_object(self.format, reading.len);
+        let kind = choose_hash_kind(self.format, reading.len);
         let copied = self.stream(path, reading, version, kind).await?;
         Ok(CopyResult { copied: vec![copied], document, unstored: None, is_cut })
     }
@@ -221,7 +220,7 @@ impl Copier {
     async fn encode(&self, path: &str, bytes: Bytes, version: Option<Version>) -> Result<(Entry, Bytes), CopyFault> {
         let source = SourcePath::new(path).map_err(invalid_name)?;
         let len = bytes.len() as u64;
-        let kind = HashKind::for_object(self.format, len);
+        let kind = choose_hash_kind(self.format, len);
         let content = blocks::choose_hash(kind, len).describe(&bytes);
         if self.seal_to.is_empty() {
             let path = names::object_file(&source, None, version, Encoding::default()).map_err(invalid_name)?;

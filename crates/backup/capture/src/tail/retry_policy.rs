@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use eyrie_api::backoff::Backoff;
 use eyrie_archive::progress::{Event, Reporter};
 use eyrie_archive::{Error, ErrorKind};
+use eyrie_basics::Backoff;
 use eyrie_object_storage as storage;
 
 use crate::limits::{TAIL_RETRY_FIRST, TAIL_RETRY_MAX};

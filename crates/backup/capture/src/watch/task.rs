@@ -19,7 +19,6 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use eyrie_api::backoff::Backoff;
 use eyrie_api::client::CallError;
 use eyrie_api::pb::watch_client::WatchClient;
 use eyrie_api::pb::watch_request::RequestUnion;
@@ -30,7 +29,7 @@ use eyrie_archive::change::RevisionChanges;
 use eyrie_archive::limits::{ASK_LIMIT, MESSAGE_LEN_MAX, RESTORED_REVISION_JUMP};
 use eyrie_archive::source::Source;
 use eyrie_archive::{Error, ErrorKind, Result};
-use eyrie_basics::UnixMillis;
+use eyrie_basics::{Backoff, UnixMillis};
 use eyrie_state::{ClusterId, Revision};
 use futures::FutureExt;
 use tokio::sync::{mpsc, oneshot};

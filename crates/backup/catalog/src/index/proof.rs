@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::hash::FileHash;
+use crate::FileHash;
 use crate::ids::Sha256;
 
 /// Says that one write of an object had one content. It is a digest of both, so it fits no other content, whichever

@@ -1,93 +1,18 @@
 //! The retention policy and its validation.
 
-use std::{fmt, str::FromStr};
+use std::fmt;
 
+pub use eyrie_basics::Period;
 use serde::{Deserialize, Serialize};
 
-use crate::{Error, ErrorKind, ids::stored_as_text};
+use crate::{Error, ErrorKind};
 
-const SECOND: u64 = 1000;
-const MINUTE: u64 = 60 * SECOND;
-const HOUR: u64 = 60 * MINUTE;
-const DAY: u64 = 24 * HOUR;
-const WEEK: u64 = 7 * DAY;
-/// Maximum period in milliseconds; longer ones are treated as typing errors.
-const PERIOD_MAX: u64 = 100 * 366 * DAY;
 /// Minimum retention of the change log in milliseconds.
-const TAIL_MIN: u64 = MINUTE;
+const TAIL_MIN: u64 = 60_000;
 /// Maximum number of rules.
 const RULES_MAX: usize = 16;
 /// Maximum of `keep-last`.
 const KEEP_LAST_MAX: usize = 10_000;
-
-/// A positive length of time, written as `45s`, `30m`, `6h`, `7d` or `2w`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct Period(u64);
-
-impl Period {
-    /// A period of `hours` hours.
-    pub const fn hours(hours: u64) -> Self {
-        Self(hours * HOUR)
-    }
-    /// A period of `days` days.
-    pub const fn days(days: u64) -> Self {
-        Self(days * DAY)
-    }
-    /// The period in milliseconds.
-    pub const fn millis(self) -> u64 {
-        self.0
-    }
-}
-
-impl fmt::Display for Period {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Weeks are shown as days, as in `7d` and `90d`.
-        let (unit, name) = [(DAY, 'd'), (HOUR, 'h'), (MINUTE, 'm')]
-            .into_iter()
-            .find(|(unit, _)| self.0.is_multiple_of(*unit))
-            .unwrap_or((SECOND, 's'));
-        write!(f, "{}{name}", self.0 / unit)
-    }
-}
-
-impl FromStr for Period {
-    type Err = Error;
-
-    fn from_str(text: &str) -> Result<Self, Error> {
-        let bad = |why| {
-            Error::invalid_text(
-                "a valid period",
-                &text.chars().take(40).collect::<String>(),
-                &format!("{why}. Examples: 6h, 7d, 90d"),
-            )
-        };
-        let Some((number, unit)) = text.char_indices().next_back().map(|(at, unit)| (&text[..at], unit)) else {
-            return Err(bad("it is empty"));
-        };
-        let unit = match unit {
-            's' => SECOND,
-            'm' => MINUTE,
-            'h' => HOUR,
-            'd' => DAY,
-            'w' => WEEK,
-            _ => return Err(bad("it must end with s, m, h, d or w")),
-        };
-        if number.starts_with('-') {
-            return Err(bad("it is negative"));
-        }
-        if number.is_empty() || !number.bytes().all(|byte| byte.is_ascii_digit()) {
-            return Err(bad("it must be a whole number and a unit"));
-        }
-        match number.parse::<u64>().ok().and_then(|number| number.checked_mul(unit)) {
-            Some(0) => Err(bad("it is zero")),
-            Some(millis) if millis <= PERIOD_MAX => Ok(Self(millis)),
-            _ => Err(bad("it is more than 100 years")),
-        }
-    }
-}
-
-stored_as_text!(Period);
 
 /// Keeps one full snapshot per `every` for the time `keep`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -143,9 +68,9 @@ fn invalid(why: &str) -> Error {
 impl Policy {
     /// What applies while nobody has chosen a policy: no point in time expires.
     pub fn keeping_all() -> Self {
-        let forever = Period(PERIOD_MAX);
+        let forever = Period::MAX;
         Self {
-            fulls: vec![Rule { every: Period(SECOND), keep: forever }],
+            fulls: vec![Rule { every: Period::MIN, keep: forever }],
             keep_last: KEEP_LAST_MAX,
             tail: forever,
             ..Self::default()
@@ -156,7 +81,7 @@ impl Policy {
     pub fn is_storable(&self) -> bool {
         let of_rules = self.fulls.iter().flat_map(|rule| [rule.every, rule.keep]);
         let mut periods = of_rules.chain([self.tail, self.min_age, self.superseded]);
-        *self != Self::keeping_all() && periods.all(|period| period.0 > 0)
+        *self != Self::keeping_all() && periods.all(|period| period.millis() > 0)
     }
 
     /// Validates the policy.

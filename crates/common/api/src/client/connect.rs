@@ -5,15 +5,15 @@ use std::io;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
+use eyrie_basics::Backoff;
+use eyrie_text::os_error;
+use eyrie_tls::{HandshakeError, Tls};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::task::JoinSet;
 use tonic::codegen::http::uri::InvalidUri;
 use tonic::transport::{Channel, Endpoint, Uri};
 
-use super::failure::os_error;
-use super::tls::{Tls, handshake_text};
 use super::{Address, AddressError, CallError, Config, Deadline};
-use crate::backoff::Backoff;
 use crate::connection::{Connection, Connector};
 
 /// Initial and maximum delay after all endpoints failed.
@@ -36,10 +36,8 @@ pub enum ConnectError {
     Unreachable { address: Address, source: io::Error },
     #[error("{}", dial_text(.0, "i/o timeout"))]
     TimedOut(Address),
-    #[error("{0} is not a valid host name for a certificate")]
-    InvalidName(String),
-    #[error("authentication handshake failed: {}", handshake_text(.0))]
-    Handshake(#[source] io::Error),
+    #[error(transparent)]
+    Tls(#[from] HandshakeError),
     #[error("{}", root_cause(.0))]
     Transport(#[source] tonic::transport::Error),
     #[error("the connection broke: {0}")]
@@ -185,10 +183,10 @@ pub fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'sta
 
 #[cfg(test)]
 mod tests {
+    use eyrie_tls::TlsFiles;
     use tokio::io::AsyncWriteExt;
 
     use super::*;
-    use crate::client::TlsFiles;
     use crate::pb::RangeRequest;
     use crate::pb::kv_client::KvClient;
 

@@ -122,11 +122,3 @@ fn code_name(code: Code) -> String {
         other => format!("{other:?}"),
     }
 }
-
-/// An OS error in Go's format: without the error number, starting in lower case.
-pub fn os_error(error: &std::io::Error) -> String {
-    let text = error.to_string();
-    let text = text.split(" (os error").next().unwrap_or_default();
-    let mut chars = text.chars();
-    chars.next().map(|first| first.to_lowercase().chain(chars).collect()).unwrap_or_default()
-}

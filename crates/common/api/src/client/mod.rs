@@ -4,32 +4,29 @@
 //! per call, which is safe because the server did not process the rejected request.
 
 mod address;
-mod certificate;
 mod connect;
 mod failure;
 mod login;
 mod page;
 mod range;
 mod session;
-mod tls;
 
 use std::sync::PoisonError;
 use std::time::Duration;
 
-pub use address::{Address, AddressError};
 use async_recursion::async_recursion as boxed;
-pub use certificate::{CertificateNames, CertificateUsage, is_trusted_by_go};
-pub use connect::{ConnectError, dial, root_cause};
-pub use failure::{CallError, os_error};
-pub use page::{Page, page};
 use prost::bytes::Bytes;
+
+pub use address::{Address, AddressError};
+pub use connect::{ConnectError, dial, root_cause};
+pub use failure::CallError;
+pub use page::{Page, page};
 pub use range::{RangeReader, prefix_end};
 pub use session::Session;
-pub(crate) use tls::identity;
-pub use tls::{Tls, TlsFileError, TlsFiles};
 
 /// The text of `Unavailable` after which clients repeat any call, since it was not executed.
 pub const NO_CONNECTION: &str = "there is no connection available";
+use eyrie_tls::Tls;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tonic::metadata::AsciiMetadataValue;

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
+use eyrie_tls::Tls;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::connect::stream;
-use super::{Address, ConnectError, Tls};
+use super::{Address, ConnectError};
 
 /// Maximum size of a page. Typical ones have some hundred kilobytes.
 const PAGE_BYTES_MAX: u64 = 16 << 20;

@@ -2,8 +2,7 @@
 
 use blake3::hazmat::{ChainingValue, HasherExt, Mode, merge_subtrees_non_root, merge_subtrees_root};
 use bytes::Bytes;
-use eyrie_basics::hex;
-use eyrie_catalog::index::Blocks;
+use eyrie_basics::{Blocks, hex};
 
 /// Computes the [`Blocks`] that go with a SHA-256: each block is hashed as a content of its own.
 #[derive(Debug, Clone)]

@@ -1,7 +1,7 @@
 //! Copies between buckets: server-side if possible, otherwise streamed, and verified afterwards.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_catalog::{FileHash, HashKind};
+use eyrie_basics::{FileHash, HashKind};
 use futures::TryStreamExt;
 
 use super::Bucket;

@@ -1,6 +1,6 @@
 //! Content hashes.
 
-use eyrie_catalog::HashKind;
+use eyrie_basics::HashKind;
 use ring::digest::{Context, SHA256};
 
 use super::blocks::{BlockHasher, TreeHasher};

@@ -7,7 +7,7 @@ use std::future::Future;
 use std::hash::BuildHasher;
 use std::time::Duration;
 
-use eyrie_api::backoff::Backoff;
+use eyrie_basics::Backoff;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 

@@ -4,19 +4,18 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
-use eyrie_catalog::index::Blocks;
+use eyrie_basics::Blocks;
 use futures::{Stream, StreamExt, TryStreamExt};
 
 use super::Bucket;
 use super::hash::{Hash, Hasher, run_hashing};
 use super::part_buffers::PartBuffers;
 use super::retry::{Budget, within};
-use crate::ids;
 use crate::key::Key;
 use crate::limits::{BUFFER_BYTES, CREATE_BYTES_MAX, PARTS_AT_ONCE, PARTS_MAX, SEAL_GROWTH_DIVISOR};
 use crate::object_store::{ByteRange, Parts};
 use crate::store_error::{Action, StoreError};
-use crate::{Error, ErrorKind, Result};
+use crate::{Error, ErrorKind, Result, ids};
 
 /// Object for testing whether a store enforces conditional writes. It is kept, so that no delete permission is needed.
 const PROBE: &str = ".eyrie-conditional-writes";

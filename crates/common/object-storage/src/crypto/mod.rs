@@ -17,7 +17,7 @@ mod range;
 mod rings;
 mod write;
 
-pub use eyrie_catalog::names::Encoding;
+pub use eyrie_basics::Encoding;
 
 pub use self::keys::{Identities, Recipient, Recipients, keygen};
 pub use self::open::open;

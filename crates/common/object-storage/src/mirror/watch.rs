@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use eyrie_api::backoff::Backoff;
+use eyrie_basics::Backoff;
 use tokio::time::Instant;
 
 use super::Event;

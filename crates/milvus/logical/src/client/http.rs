@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use eyrie_api::client::Tls;
+use eyrie_tls::Tls;
 
 use crate::limits::MILVUS_DIAL_LIMIT;
 use crate::{Error, ErrorKind, Result};

@@ -6,8 +6,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_basics::UnixMillis;
-use eyrie_catalog::Period;
+use eyrie_basics::{Period, UnixMillis};
 use eyrie_milvus_formats::logical::{BackupName, Filter};
 use eyrie_object_storage::progress::Reporter;
 use serde::{Deserialize, Serialize};

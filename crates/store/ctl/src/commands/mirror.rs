@@ -7,12 +7,13 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use eyrie_api::client::{Address, CallError, Client, Config, Repeat, Tls, TlsFiles};
+use eyrie_api::client::{Address, CallError, Client, Config, Repeat};
 use eyrie_api::etcdserverpb::request_op::Request;
 use eyrie_api::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchResponse,
 };
 use eyrie_api::mvccpb::event::EventType;
+use eyrie_tls::{Tls, TlsFiles};
 
 use super::concurrency::{Follow, txn};
 use super::range::prefix_range;

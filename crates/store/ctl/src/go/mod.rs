@@ -8,7 +8,7 @@ pub(crate) mod number;
 pub(crate) mod quote;
 pub mod size;
 
-pub(crate) use eyrie_api::client::os_error;
+pub(crate) use eyrie_text::os_error;
 
 use self::quote::quote;
 

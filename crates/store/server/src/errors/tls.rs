@@ -3,8 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
-use eyrie_api::client::TlsFileError;
 use eyrie_text::Flaw;
+use eyrie_tls::TlsFileError;
 use rustls::pki_types::pem;
 use rustls::server::VerifierBuilderError;
 use x509_parser::error::X509Error;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use eyrie_api::client::{CertificateNames, Tls, TlsFiles};
+use eyrie_tls::{CertificateNames, Tls, TlsFiles};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::config::{Config, TlsConfig};

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use eyrie_api::client::{CertificateNames, CertificateUsage, is_trusted_by_go};
+use eyrie_tls::{CertificateNames, CertificateUsage, is_trusted_by_go};
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, UnixTime};

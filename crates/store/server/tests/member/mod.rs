@@ -4,10 +4,11 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use eyrie_api::client::{self, Client, Repeat, Tls, TlsFiles};
+use eyrie_api::client::{self, Client, Repeat};
 use eyrie_api::pb::{self, PutRequest, StatusRequest, StatusResponse};
 use eyrie_server::config::{Address, Url};
 use eyrie_server::{Config, EtcdRelease, Server};
+use eyrie_tls::{Tls, TlsFiles};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 

@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 
 use eyrie_archive::progress::{Event, Reporter};
 use eyrie_archive::{ErrorKind, Result};
-use eyrie_catalog::names::PackId;
+use eyrie_catalog::names::{self, PackId};
 use eyrie_catalog::packs::pack_of;
 use eyrie_catalog::receipts::ShardCopy;
-use eyrie_catalog::{Catalog, Revision, names};
+use eyrie_catalog::{Catalog, Revision, allows_hash_kind};
 use eyrie_object_storage as storage;
 use eyrie_paged::{PagedMap, Sorter};
 use eyrie_text::{byte_size, command, plural};
@@ -166,7 +166,7 @@ impl Mirror {
         let Some(copy) = adoptable.copies.remove(path) else { return false };
         // shards that ran before the archive was created may have expected a later format
         let format = self.copier.format;
-        let fits_format = |copy: &ShardCopy| copy.entry.hash.kind().is_allowed_in(format);
+        let fits_format = |copy: &ShardCopy| allows_hash_kind(format, copy.entry.hash.kind());
         if !fits_format(&copy) || !self.tracker.take_as_copied(path) {
             return false;
         }

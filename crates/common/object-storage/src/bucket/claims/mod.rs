@@ -19,19 +19,17 @@ use std::collections::HashMap;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use eyrie_basics::UnixMillis;
-use eyrie_catalog::Sha256;
+use eyrie_basics::{Sha256, UnixMillis};
 use futures::TryStreamExt;
 use tokio::time::Instant;
 
 use self::protocol::{Claimant, Others, Response, Step};
 use super::{Bucket, Created};
-use crate::ids;
 use crate::key::Key;
 use crate::limits::{CLAIM_DEAD_AFTER, CLAIM_POLL, CLAIM_TIMEOUT, CLAIM_WORK_MAX, LISTING_LAG_MAX};
 use crate::object_store::Listed;
 use crate::store_error::{Action, StoreError};
-use crate::{ErrorKind, Result};
+use crate::{ErrorKind, Result, ids};
 
 /// Folder for claims, next to the claimed objects.
 const FOLDER: &str = ".eyrie-claims";

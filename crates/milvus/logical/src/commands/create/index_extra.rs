@@ -10,13 +10,14 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use eyrie_api::client::{Address, CallError, Client, Config, Repeat, Tls, TlsFiles, User, prefix_end};
+use eyrie_api::client::{Address, CallError, Client, Config, Repeat, User, prefix_end};
 use eyrie_api::milvus::FieldSchema;
 use eyrie_api::milvus_log::FieldIndex;
 use eyrie_api::pb::RangeRequest;
 use eyrie_milvus_formats::logical::meta::{BackupInfo, CollectionBackup, IndexInfo};
 use eyrie_milvus_formats::proto::SegmentInfo;
 use eyrie_object_storage::progress::Reporter;
+use eyrie_tls::{Tls, TlsFiles};
 use prost::Message;
 use tokio::time::Instant;
 

@@ -13,10 +13,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 
-use eyrie_api::backoff::Backoff;
 use eyrie_api::milvus as pb;
 use eyrie_api::milvus::replicate_request::Request as Content;
 use eyrie_api::milvus::replicate_response::Response as Confirmed;
+use eyrie_basics::Backoff;
 use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::Reporter;
 use tokio::sync::Notify;

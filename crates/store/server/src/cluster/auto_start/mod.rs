@@ -5,9 +5,8 @@ mod peer_port;
 
 use std::time::{Duration, Instant};
 
-use eyrie_api::backoff::Backoff;
 use eyrie_api::peer::{MembersRequest, ReplaceRequest};
-use eyrie_basics::UnixMillis;
+use eyrie_basics::{Backoff, UnixMillis};
 use eyrie_cluster::auto::start::{self, Archive, EmptyMember, Probe, Reason, Start};
 use eyrie_disk::datadir::{DataDir, Kind, PeersFile};
 use eyrie_state::{ClusterId, Member, MemberId};

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use eyrie_api::backoff::Backoff;
 use eyrie_api::client::root_cause;
 use eyrie_api::connection::{Connection, Connector};
 use eyrie_api::peer::Pulse;
 use eyrie_api::peer::part::What;
 use eyrie_api::peer::peer_client::PeerClient;
+use eyrie_basics::Backoff;
 use eyrie_disk::datadir::DataDir;
 use eyrie_raft::Input;
 use tonic::transport::{Channel, Endpoint};

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use eyrie_api::backoff::Backoff;
 use eyrie_api::peer::{MembersRequest, MembersResponse};
+use eyrie_basics::Backoff;
 use eyrie_cluster::admission::{self, Admission, Answer, Obstacle};
 use eyrie_state::{ClusterId, Member, MemberId};
 

@@ -20,6 +20,7 @@ use eyrie_catalog::names::{self, Encoding};
 use eyrie_catalog::record::Stored;
 use eyrie_catalog::{
     Catalog, Entry, FileHash, HashKind, Index, Line, LivedMillis, ReferencedRange, Seq, Sha256, SourcePath, StoredPath,
+    choose_hash_kind,
 };
 use eyrie_milvus_formats::object::is_written_again;
 use eyrie_object_storage as storage;
@@ -346,7 +347,7 @@ async fn read_entry(
         hash.update(&part);
     }
 
-    let kind = HashKind::for_object(format, len);
+    let kind = choose_hash_kind(format, len);
     let stored_hash = stored_hash.lock().unwrap_or_else(PoisonError::into_inner).finish(kind);
     Ok(Entry {
         source: source.clone(),

@@ -88,7 +88,7 @@ pub fn is_trusted_by_go(
     }
 }
 
-pub(super) fn is_ca_as_end_entity(why: &OtherError) -> bool {
+pub(crate) fn is_ca_as_end_entity(why: &OtherError) -> bool {
     why.0.to_string() == "CaUsedAsEndEntity"
 }
 

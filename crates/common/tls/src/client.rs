@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
-use eyrie_text::{Flaw, ReadError};
+use eyrie_text::{Flaw, ReadError, os_error};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
@@ -18,9 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::ConnectError;
 use super::certificate::{CertificateNames, CertificateUsage, is_ca_as_end_entity, is_trusted_by_go};
-use super::failure::os_error;
 
 /// TLS configuration of a client.
 #[derive(Clone, Debug)]
@@ -28,7 +26,7 @@ pub struct Tls {
     /// The rustls configuration.
     config: Arc<ClientConfig>,
     /// Whether to use TLS for addresses without a scheme.
-    pub(super) wanted: bool,
+    pub wanted: bool,
     /// The name that the server's certificate must match, if it differs from the address.
     expected: Option<String>,
 }
@@ -72,6 +70,15 @@ pub enum TlsFileError {
     InvalidCa { path: String, source: Error },
     #[error("{0}")]
     VersionMismatch(#[source] Error),
+}
+
+/// Why a TLS connection was not established, in Go's wording where it has one.
+#[derive(Debug, thiserror::Error)]
+pub enum HandshakeError {
+    #[error("{0} is not a valid host name for a certificate")]
+    InvalidName(String),
+    #[error("authentication handshake failed: {}", handshake_text(.0))]
+    Failed(#[source] std::io::Error),
 }
 
 impl Tls {
@@ -127,7 +134,7 @@ impl Tls {
     }
 
     /// The same configuration without ALPN, for plain HTTP.
-    pub(super) fn for_pages(&self) -> Tls {
+    pub fn for_pages(&self) -> Tls {
         let mut config = ClientConfig::clone(&self.config);
         config.alpn_protocols.clear();
         Tls { config: Arc::new(config), wanted: self.wanted, expected: self.expected.clone() }
@@ -152,21 +159,18 @@ impl Tls {
     ///
     /// # Errors
     /// Why the handshake failed, in Go's wording where it has one.
-    pub async fn connect<S>(&self, host: &str, stream: S) -> Result<TlsStream<S>, ConnectError>
+    pub async fn connect<S>(&self, host: &str, stream: S) -> Result<TlsStream<S>, HandshakeError>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let host = self.expected.as_deref().unwrap_or(host);
-        let name = ServerName::try_from(host.to_owned()).map_err(|_| ConnectError::InvalidName(host.into()))?;
-        TlsConnector::from(self.config.clone()).connect(name, stream).await.map_err(ConnectError::Handshake)
+        let name = ServerName::try_from(host.to_owned()).map_err(|_| HandshakeError::InvalidName(host.into()))?;
+        TlsConnector::from(self.config.clone()).connect(name, stream).await.map_err(HandshakeError::Failed)
     }
 }
 
 /// Reads the client's certificate chain and its key.
-pub(crate) fn identity(
-    cert: &str,
-    key: &str,
-) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), TlsFileError> {
+pub fn identity(cert: &str, key: &str) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), TlsFileError> {
     let (cert_text, key_text) = (read(cert)?, read(key)?);
     let chain = certificates(&cert_text).ok_or_else(|| TlsFileError::NoCertificate(cert.into()))?;
     let key =
@@ -189,7 +193,7 @@ fn read(path: &str) -> Result<Vec<u8>, TlsFileError> {
 }
 
 /// The error of a failed handshake, in Go's wording where it has one.
-pub(super) fn handshake_text(error: &std::io::Error) -> String {
+fn handshake_text(error: &std::io::Error) -> String {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
     match inner {
         Some(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
