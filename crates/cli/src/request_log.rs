@@ -3,8 +3,15 @@
 use log::{LevelFilter, Log, Metadata, Record};
 
 /// The crates whose records are shown. Libraries may log headers with secrets.
-const SOURCES: [&str; 6] =
-    ["eyrie_object_storage", "eyrie_archive", "eyrie_capture", "eyrie_restore", "eyrie_agent", "eyrie_milvus_logical"];
+const SOURCES: [&str; 7] = [
+    "eyrie_object_storage",
+    "eyrie_archive",
+    "eyrie_capture",
+    "eyrie_restore",
+    "eyrie_agent",
+    "eyrie_milvus_client",
+    "eyrie_milvus_logical",
+];
 
 struct RequestLog;
 

@@ -16,7 +16,8 @@ use regex::Regex;
 /// Fewer would mean that the collection is broken.
 const COMMANDS_MIN: usize = 200;
 /// Folders whose messages may name a flag without its command, and the commands that print them.
-const FLAGS_OF: [(&str, &[&str]); 10] = [
+const FLAGS_OF: [(&str, &[&str]); 11] = [
+    ("crates/milvus/client/", &["milvus-backup"]),
     ("crates/milvus/logical/", &["milvus-backup"]),
     ("crates/cli/src/milvus_backup/", &["milvus-backup"]),
     ("crates/cli/src/mirror.rs", &["mirror"]),

@@ -10,10 +10,9 @@ use eyrie_archive::progress::Reporter;
 use eyrie_archive::source::Source;
 use eyrie_basics::UnixMillis;
 use eyrie_catalog::Revision;
+use eyrie_milvus_client::{Milvus, grants};
 use eyrie_milvus_formats::Roots;
 use eyrie_milvus_formats::grants::{EndangeredGrants, StoredGrants, StoredNames};
-use eyrie_milvus_logical::Milvus;
-use eyrie_milvus_logical::client::grants;
 use eyrie_restore::live::names::{find_roots, read_root_keys};
 use serde::{Deserialize, Serialize};
 

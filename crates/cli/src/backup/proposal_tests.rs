@@ -16,7 +16,8 @@ use super::{Arguments, find_typed_flags};
 const PROGRAM: &str = "eyrie backup ";
 const RECIPIENT: &str = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
 /// The crates whose messages must not spell a command.
-const BACKUP_CRATES: [&str; 5] = ["backup", "common/object-storage", "milvus/queues", "milvus/logical", "cli"];
+const BACKUP_CRATES: [&str; 6] =
+    ["backup", "common/object-storage", "milvus/queues", "milvus/client", "milvus/logical", "cli"];
 /// The commands that a message proposes without their required arguments, which only the user knows.
 const WITHOUT_ARGUMENTS: [&str; 1] = ["keys rotate"];
 

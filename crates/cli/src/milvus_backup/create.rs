@@ -1,9 +1,10 @@
 //! `create`.
 
+use eyrie_milvus_client::Milvus;
 use eyrie_milvus_formats::logical::meta::FORMAT_SNAPSHOT;
 use eyrie_milvus_formats::logical::{CollectionName, Filter, bound_live_rows};
 use eyrie_milvus_logical::create::{self, Created, Options, Strategy};
-use eyrie_milvus_logical::{Clients, Error, ErrorKind, Milvus};
+use eyrie_milvus_logical::{Clients, Error, ErrorKind};
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_text::{byte_size, plural, plural_range};
 use serde_json::json;

@@ -1,11 +1,11 @@
 //! Connections that a run needs.
 
 use async_recursion::async_recursion as boxed;
+use eyrie_milvus_client::Milvus;
 use eyrie_object_storage::bucket::{Bucket, RateLimiter};
 
 use super::config::Settings;
 use crate::Result;
-use crate::client::milvus::Milvus;
 use crate::repository::store::Store;
 
 /// Connections to Milvus, its object storage and the backup storage.

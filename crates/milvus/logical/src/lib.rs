@@ -12,19 +12,16 @@
 //! A backup is complete once `meta/backup_meta.json` exists, which is written last. Success is reported only after row
 //! counts were compared: Milvus reports an import without any rows as completed.
 
-pub mod client;
 mod clients;
 mod commands;
 pub mod config;
-mod error;
 pub mod limits;
 mod repository;
 pub mod server;
 
-pub use client::milvus::{Milvus, Version};
 pub use clients::Clients;
 pub use commands::{archived, check, copy, create, restore, salvage, scheduled, secondary, verify};
-pub use error::{Error, ErrorKind, Result};
+pub use eyrie_milvus_client::{Error, ErrorKind, Result};
 pub use repository::{lock, object_roots, store};
 
 /// Locks a mutex, also after a thread has panicked with it.

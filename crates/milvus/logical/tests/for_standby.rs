@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_api::milvus as pb;
-use eyrie_api::milvus_log as log;
+use eyrie_api::{milvus as pb, milvus_log as log};
+use eyrie_milvus_client::Milvus;
 use eyrie_milvus_formats::logical::BackupName;
+use eyrie_milvus_logical::ErrorKind;
 use eyrie_milvus_logical::create::{self, Strategy};
-use eyrie_milvus_logical::{ErrorKind, Milvus};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_test_support::{assert_says, says};
 use futures::TryStreamExt;

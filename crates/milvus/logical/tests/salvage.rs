@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use eyrie_milvus_client::Milvus;
 use eyrie_milvus_formats::binlog::{self, Descriptor, EventKind, Physical, Values};
 use eyrie_milvus_formats::ids::SegmentId;
 use eyrie_milvus_formats::logical::CollectionName;
@@ -13,7 +14,7 @@ use eyrie_milvus_logical::salvage::{
     restore_collection,
 };
 use eyrie_milvus_logical::store::Store;
-use eyrie_milvus_logical::{Clients, Error, ErrorKind, Milvus};
+use eyrie_milvus_logical::{Clients, Error, ErrorKind};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_test_support::{assert_says, phrase};

@@ -3,20 +3,20 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use eyrie_milvus_client::Milvus;
 use eyrie_milvus_formats::logical::meta::{BackupInfo, CollectionBackup, FORMAT_SNAPSHOT, SegmentBackup};
 use eyrie_milvus_formats::logical::{BackupName, CollectionName, Manifest, MetaFiles};
 use eyrie_milvus_logical::config::{ConfigSources, Settings, read};
 use eyrie_milvus_logical::secondary::{self, Filled, Options};
 use eyrie_milvus_logical::store::Store;
-use eyrie_milvus_logical::{Clients, ErrorKind, Milvus, Result, server};
+use eyrie_milvus_logical::{Clients, ErrorKind, Result, server};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_test_support::assert_says;
 use futures::TryStreamExt;
 
 use crate::source_backup::{FLUSH, backup, content, delete_log};
-use crate::standby;
-use crate::standby::{Break, SOURCE, Standby, TARGET};
+use crate::standby::{self, Break, SOURCE, Standby, TARGET};
 
 /// Longer than any restore here takes, and shorter than the timeout for missing confirmations.
 const TEST_LIMIT: Duration = Duration::from_secs(60);

@@ -5,6 +5,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use eyrie_api::listener::Listener;
+use eyrie_milvus_client::Milvus;
+use eyrie_milvus_client::search::{self, Searched};
 use eyrie_milvus_formats::Description;
 use eyrie_milvus_formats::catalog::CollectionState;
 use eyrie_milvus_formats::description::CollectionDescription;
@@ -12,8 +14,6 @@ use eyrie_milvus_formats::ids::CollectionId;
 use eyrie_milvus_formats::logical::CollectionName;
 use eyrie_milvus_formats::row_bounds::GivenRows;
 use eyrie_milvus_formats::wal::Replayed;
-use eyrie_milvus_logical::Milvus;
-use eyrie_milvus_logical::client::search::{self, Searched};
 use eyrie_object_storage::bucket::Secret;
 use eyrie_restore::open::{Access, Addresses, Opened};
 use eyrie_restore::whole::ReplayedCollection;

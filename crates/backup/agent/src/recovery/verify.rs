@@ -7,27 +7,26 @@ use std::time::{Duration, Instant};
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::config::{Config, MilvusSection};
 use eyrie_capture::flush::FlushClient;
+use eyrie_catalog::assessment::Finding;
 use eyrie_catalog::{Revision, TimelineId, UnixMillis};
+use eyrie_milvus_client::Milvus;
+use eyrie_milvus_client::search::{self, Searched};
 use eyrie_milvus_formats::Description;
 use eyrie_milvus_formats::catalog::CollectionState;
 use eyrie_milvus_formats::logical::CollectionName;
 use eyrie_milvus_formats::row_bounds::{Counting, GivenRows};
 use eyrie_milvus_formats::wal::Replayed;
-use eyrie_milvus_logical::Milvus;
-use eyrie_milvus_logical::client::search::{self, Searched};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_restore::whole::{Digest, ReplayedCollection, RestorePlan};
 use eyrie_text::command_name;
 use futures::StreamExt;
 
-use super::live::list_findings;
-use super::live::{LiveStore, connect, read_catalog};
+use super::live::{LiveStore, connect, list_findings, read_catalog};
 use super::worker::invalid;
 use crate::assessment::describe;
 use crate::drill::{check_answers, count_given_rows};
 use crate::error::AgentError;
 use crate::limits::{RECOVERY_CALL_LIMIT, RECOVERY_CHECKS_AT_ONCE, RECOVERY_FLUSH_LIMIT, RECOVERY_POLL};
-use eyrie_catalog::assessment::Finding;
 
 /// A collection with the rows that it must have.
 #[derive(Debug, Clone)]

@@ -13,9 +13,12 @@ use eyrie_catalog::{Revision, TimelineId};
 use eyrie_deployment::recover::task::{
     Failure, Member, Order, StoreFormat, StoredPointChoice, Task, Verified, Written,
 };
+use eyrie_milvus_client::search::Searched;
+use eyrie_milvus_formats::ids::CollectionId;
+use eyrie_milvus_formats::row_bounds::Counting;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_restore::whole::{ClusterTarget, Shard, probe_bucket};
+use eyrie_restore::whole::{ClusterTarget, RestorePlan, Shard, probe_bucket};
 use eyrie_text::{plural, printable};
 use serde_json::{Value, json};
 
@@ -30,10 +33,6 @@ use super::stopped::prove_stopped;
 use super::topics::{Topics, find_archived_end};
 use super::verify::{Expected, archive_rows, await_backup, await_store, check_collections, compare_store};
 use crate::error::AgentError;
-use eyrie_milvus_formats::ids::CollectionId;
-use eyrie_milvus_formats::row_bounds::Counting;
-use eyrie_milvus_logical::client::search::Searched;
-use eyrie_restore::whole::RestorePlan;
 
 /// What all tasks need.
 pub struct Worker {

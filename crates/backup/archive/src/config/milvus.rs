@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use eyrie_catalog::Period;
-use eyrie_milvus_logical::config::{MilvusSettings, Tls};
+use eyrie_milvus_client::{MilvusSettings, Tls};
 pub use eyrie_milvus_queues::QueueConfig;
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl, SecretSource};
 use reqwest::Url;

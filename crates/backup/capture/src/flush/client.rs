@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use eyrie_archive::config::MilvusSection;
+use eyrie_milvus_client::flush::{RowCounts, collection_id, count_rows, start_flush};
+use eyrie_milvus_client::{Error, ErrorKind, Milvus};
 use eyrie_milvus_formats::census::WriteState;
 use eyrie_milvus_formats::ids::HybridTs;
-use eyrie_milvus_logical::client::flush::{RowCounts, collection_id, count_rows, start_flush};
-use eyrie_milvus_logical::{Error, ErrorKind, Milvus};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 

@@ -18,9 +18,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use eyrie_archive::wording::duration_at_least;
+use eyrie_milvus_client::flush::RowCounts;
 use eyrie_milvus_formats::census::{IDLE_CHECKPOINT_AGE_MAX_MS, WriteState};
 use eyrie_milvus_formats::ids::HybridTs;
-use eyrie_milvus_logical::client::flush::RowCounts;
 
 use super::{CollectionKey, Failure, FailureKind, Trouble, key_of};
 use crate::limits::{

@@ -3,7 +3,7 @@
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::config::MilvusSection;
 use eyrie_deployment::settings::{MilvusSettings, RunningSettings, read_settings};
-use eyrie_milvus_logical::client::search::connect_ready;
+use eyrie_milvus_client::search::connect_ready;
 use reqwest::StatusCode;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;

@@ -1,13 +1,13 @@
 //! `check`: verifies access to Milvus, its object storage and the backup storage.
 
 use async_recursion::async_recursion as boxed;
+use eyrie_milvus_client::Milvus;
 use eyrie_milvus_formats::ObjectRoot;
 use eyrie_object_storage::bucket::{Bucket, CopyCheck};
 use eyrie_object_storage::ids;
 use futures::StreamExt;
 
 use super::restore::TEMPORARY;
-use crate::client::milvus::Milvus;
 use crate::config::Settings;
 use crate::limits::ROOTS_SEARCH_LIMIT;
 use crate::repository::list_folders;

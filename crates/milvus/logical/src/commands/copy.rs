@@ -8,12 +8,12 @@
 //! so the same command resumes after an interruption.
 
 use async_recursion::async_recursion as boxed;
+use eyrie_milvus_client::Milvus;
 use eyrie_milvus_formats::logical::{BackupName, CollectionName, Filter, Renames};
 use eyrie_object_storage::progress::Reporter;
 
 use super::create::{self, Created, EXPORTS, Format};
 use super::restore::{self, Restored};
-use crate::client::milvus::Milvus;
 use crate::clients::Clients;
 use crate::config::Settings;
 use crate::repository::checksums::short_hash;

@@ -18,11 +18,10 @@ mod typed_values;
 #[cfg(test)]
 mod tests;
 
-pub use read::{ConfigSources, Read, file, read};
-pub use settings::{Concurrency, EtcdSettings, MilvusSettings, Settings, Tls};
-pub use storage::{Provider, StorageSettings, Volume};
-
 use crate::{Error, ErrorKind};
+pub use read::{ConfigSources, Read, file, read};
+pub use settings::{Concurrency, EtcdSettings, Settings};
+pub use storage::{Provider, StorageSettings, Volume};
 
 /// Creates the error for an invalid value at `place`: a file, an environment variable or a flag.
 fn invalid(place: &str, why: impl Into<String>) -> Error {

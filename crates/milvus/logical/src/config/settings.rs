@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use eyrie_milvus_client::{MilvusSettings, Tls};
 use eyrie_object_storage::bucket::{BucketConfig, Secret, SecretSource};
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::limits::PARALLEL_MAX;
@@ -43,31 +44,6 @@ pub struct Settings {
     pub identity: Option<SecretSource>,
 }
 
-/// Connection to Milvus.
-#[derive(Debug, Clone)]
-pub struct MilvusSettings {
-    /// Hostname or IP address.
-    pub address: String,
-    /// gRPC port.
-    pub port: u16,
-    /// User name, if authentication is enabled.
-    pub user: Option<String>,
-    /// Password.
-    pub password: Option<Secret>,
-    /// TLS mode.
-    pub tls: Tls,
-    /// CA certificates for Milvus's server certificate (PEM).
-    pub ca: Option<String>,
-    /// Expected name in Milvus's certificate, if it differs from the address.
-    pub server_name: Option<String>,
-    /// Client certificate and private key.
-    pub identity: Option<(String, String)>,
-    /// Base URL of the REST API, which Milvus 2.4 and newer use for imports.
-    pub rest: String,
-    /// Base URL of the management API, which pauses garbage collection and shows hidden fields.
-    pub management: String,
-}
-
 /// Connection to Milvus's etcd, which has metadata that Milvus's API does not return.
 #[derive(Debug, Clone)]
 pub struct EtcdSettings {
@@ -81,26 +57,6 @@ pub struct EtcdSettings {
     pub ca: Option<String>,
     /// Client certificate and private key.
     pub identity: Option<(String, String)>,
-}
-
-/// TLS mode of a connection.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Tls {
-    /// No TLS.
-    Disabled,
-    /// The server presents a certificate.
-    Server,
-    /// Server and client present certificates.
-    Mutual,
-}
-
-impl Tls {
-    /// The URL of a server in this mode. An IPv6 address gets brackets.
-    pub(crate) fn url(self, host: &str, port: u16) -> String {
-        let scheme = if self == Tls::Disabled { "http" } else { "https" };
-        let host = if host.contains(':') && !host.starts_with('[') { format!("[{host}]") } else { host.to_owned() };
-        format!("{scheme}://{host}:{port}")
-    }
 }
 
 /// Concurrency limits.

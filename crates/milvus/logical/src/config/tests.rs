@@ -1,9 +1,10 @@
 //! Configuration tests: v1, v2, environment variables and common files.
 
+use eyrie_milvus_client::Tls;
 use eyrie_object_storage::bucket::{BucketUrl, SecretSource};
 use eyrie_test_support::{assert_says, phrase};
 
-use super::{ConfigSources, Provider, Read, Tls, read};
+use super::{ConfigSources, Provider, Read, read};
 use crate::Result;
 
 /// A widely copied example from a guide; no release of milvus-backup accepts some of its keys.

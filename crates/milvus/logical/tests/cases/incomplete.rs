@@ -1,8 +1,9 @@
 //! Backups that lack a field's binlogs, or have damaged ones, neither count as complete nor replace a collection.
 
+use eyrie_milvus_client::Milvus;
 use eyrie_milvus_formats::logical::{BackupName, MetaFiles};
 use eyrie_milvus_logical::store::State;
-use eyrie_milvus_logical::{ErrorKind, Milvus, restore, verify};
+use eyrie_milvus_logical::{ErrorKind, restore, verify};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_test_support::{assert_says, phrase};

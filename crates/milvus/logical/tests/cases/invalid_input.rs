@@ -1,11 +1,11 @@
 //! Invalid input: every error has a kind, names the cause and gives advice, and nothing is changed.
 
+use eyrie_milvus_client::Milvus;
 use eyrie_milvus_formats::logical::meta_files::{BACKUP, FULL};
 use eyrie_milvus_formats::logical::{BackupName, Filter};
 use eyrie_milvus_logical::create::{self, Options};
-use eyrie_milvus_logical::restore;
 use eyrie_milvus_logical::store::State;
-use eyrie_milvus_logical::{Error, ErrorKind, Milvus};
+use eyrie_milvus_logical::{Error, ErrorKind, restore};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_test_support::{assert_says, phrase};
 use futures::TryStreamExt;
@@ -28,10 +28,7 @@ fn check(told: Vec<Mistake<'_>>) {
     }
 }
 
-async fn connected(
-    world: &World,
-    set: impl FnOnce(&mut eyrie_milvus_logical::config::MilvusSettings),
-) -> Option<Error> {
+async fn connected(world: &World, set: impl FnOnce(&mut eyrie_milvus_client::MilvusSettings)) -> Option<Error> {
     let mut settings = world.settings.milvus.clone();
     set(&mut settings);
     Milvus::connect(&settings).await.err()

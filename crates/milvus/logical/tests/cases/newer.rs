@@ -78,7 +78,7 @@ async fn milvus_exports_and_takes_back_what_it_exported() {
     assert!(left.is_empty(), "{left:?}");
 
     world.fake_milvus.has_version("v2.6.20");
-    let old = eyrie_milvus_logical::Milvus::connect(&world.settings.milvus).await.unwrap();
+    let old = eyrie_milvus_client::Milvus::connect(&world.settings.milvus).await.unwrap();
     let clients = eyrie_milvus_logical::Clients { milvus: old, ..world.clients.clone() };
     let name = BackupName::parse("one").unwrap();
     let why = restore::restore(&clients, &world.settings, &name, &suffix("_u"), &Reporter::none()).await.unwrap_err();
@@ -134,7 +134,7 @@ async fn deletes_of_level_zero_hit_their_rows_in_every_version() {
         let created = world.created_as("one", Format::Binlog).await;
         assert!(created.failed.is_empty(), "{:?}", created.failed);
         world.fake_milvus.has_version(version);
-        let milvus = eyrie_milvus_logical::Milvus::connect(&world.settings.milvus).await.unwrap();
+        let milvus = eyrie_milvus_client::Milvus::connect(&world.settings.milvus).await.unwrap();
         let clients = eyrie_milvus_logical::Clients { milvus, ..world.clients.clone() };
         let name = BackupName::parse("one").unwrap();
         let restored =

@@ -2,13 +2,13 @@
 
 use std::sync::{Arc, Mutex};
 
+use eyrie_milvus_client::Milvus;
 use eyrie_milvus_formats::logical::meta_files::{BACKUP, COLLECTION, FULL, PARTITION, SEGMENT};
 use eyrie_milvus_formats::logical::{BackupName, Filter, MetaFiles, Renames};
 use eyrie_milvus_logical::config::{ConfigSources, Settings, read};
 use eyrie_milvus_logical::create::{self, Options};
-use eyrie_milvus_logical::restore;
 use eyrie_milvus_logical::store::{State, Store};
-use eyrie_milvus_logical::{Clients, Milvus, server, verify};
+use eyrie_milvus_logical::{Clients, restore, server, verify};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::progress::{Event, Reporter};
 use eyrie_object_storage::testing::faults::FaultInjector;
@@ -190,7 +190,7 @@ pub(crate) async fn world_of_version(version: &str) -> World {
 pub(crate) async fn with_version(mut world: World, version: &str) -> World {
     world.fake_milvus.has_version(version);
     world.settings.milvus.rest = world.fake_milvus.serve_rest().await;
-    world.clients.milvus = eyrie_milvus_logical::Milvus::connect(&world.settings.milvus).await.unwrap();
+    world.clients.milvus = eyrie_milvus_client::Milvus::connect(&world.settings.milvus).await.unwrap();
     world
 }
 

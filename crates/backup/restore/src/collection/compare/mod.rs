@@ -26,9 +26,9 @@ use eyrie_archive::config::Config;
 use eyrie_archive::{Archive, Error, ErrorKind, RequestedPoint, Result};
 use eyrie_catalog::record::ComparisonTurn;
 use eyrie_catalog::{Catalog, Scope};
+use eyrie_milvus_client::{Milvus, Version};
 use eyrie_milvus_formats::ids::CollectionId;
 use eyrie_milvus_formats::logical::is_load_wanted;
-use eyrie_milvus_logical::{Milvus, Version};
 use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::Reporter;
 

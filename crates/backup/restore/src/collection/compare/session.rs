@@ -3,15 +3,15 @@
 use eyrie_archive::archive::archive_reader::KeySpace;
 use eyrie_archive::{HeldFiles, Result};
 use eyrie_catalog::PointInTime;
+use eyrie_milvus_client::flush::collection_id;
+use eyrie_milvus_client::queries::QueryTarget;
+use eyrie_milvus_client::{Milvus, Version};
 use eyrie_milvus_formats::comparison::{ComparedFields, Expiry, Judgement, MilvusAnswer, SampledRow, judge};
 use eyrie_milvus_formats::ids::CollectionId;
 use eyrie_milvus_formats::logical::is_load_wanted;
 use eyrie_milvus_formats::logical::meta::CollectionBackup;
 use eyrie_milvus_formats::undo::{find_backfill_target, find_import_target};
 use eyrie_milvus_formats::{Key, Roots};
-use eyrie_milvus_logical::client::flush::collection_id;
-use eyrie_milvus_logical::client::queries::QueryTarget;
-use eyrie_milvus_logical::{Milvus, Version};
 
 use super::binlogs::BinlogReader;
 use super::messages::MessageReader;

@@ -3,9 +3,9 @@
 
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_catalog::PointInTime;
+use eyrie_milvus_client::rows::LiveCollection;
 use eyrie_milvus_formats::logical::meta::{CollectionBackup, CollectionSchema};
 use eyrie_milvus_formats::logical::{MAX_FIELD_ID, find_max_field_id};
-use eyrie_milvus_logical::client::rows::LiveCollection;
 use eyrie_text::{advice, command};
 
 use super::super::metadata::Instance;

@@ -12,12 +12,12 @@ use eyrie_archive::limits::MILVUS_CLOCK_LEAD_MAX_MS;
 use eyrie_archive::wording::plural;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_catalog::UnixMillis;
+use eyrie_milvus_client::flush::collection_id;
+use eyrie_milvus_client::rows::{self, RowWrite, Written};
 use eyrie_milvus_formats::ids::{HybridTs, PartitionId};
 use eyrie_milvus_formats::salvage::PrimaryKey;
 use eyrie_milvus_formats::undo::{Fate, Step};
 use eyrie_milvus_logical as logical;
-use eyrie_milvus_logical::client::flush::collection_id;
-use eyrie_milvus_logical::client::rows::{self, RowWrite, Written};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_text::{advice, command};
 

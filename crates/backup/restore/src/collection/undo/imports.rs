@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use eyrie_archive::{Archive, Result};
 use eyrie_catalog::PointInTime;
+use eyrie_milvus_client::Version;
 use eyrie_milvus_formats::ids::{CollectionId, TaskId};
 use eyrie_milvus_formats::undo::{find_backfill_target, find_import_target};
 use eyrie_milvus_formats::{Key, Roots};
-use eyrie_milvus_logical::Version;
 
 use super::prepare::Session;
 use super::row_log::{RowLogReader, gap};

@@ -12,6 +12,8 @@ use eyrie_archive::findings::Remedy;
 use eyrie_archive::limits::MILVUS_CLOCK_LEAD_MAX_MS;
 use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_catalog::{PointInTime, Revision, TimelineId, UnixMillis};
+use eyrie_milvus_client::rows::{self, LiveCollection};
+use eyrie_milvus_client::{Milvus, Version};
 use eyrie_milvus_formats::Roots;
 use eyrie_milvus_formats::ids::HybridTs;
 use eyrie_milvus_formats::logical::CollectionName;
@@ -20,8 +22,6 @@ use eyrie_milvus_formats::salvage::PrimaryKey;
 use eyrie_milvus_formats::salvage::schema::type_name;
 use eyrie_milvus_formats::undo::{Effect, Fate, RowLayout, Rules};
 use eyrie_milvus_formats::wal::{Body, LogPositions};
-use eyrie_milvus_logical::client::rows::{self, LiveCollection};
-use eyrie_milvus_logical::{Milvus, Version};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_text::{Advice, advice, command};
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use eyrie_api::milvus as pb;
 use eyrie_api::milvus_log::FieldIndex;
+use eyrie_milvus_client::schema;
 use eyrie_milvus_formats::catalog::DEFAULT_DATABASE;
 use eyrie_milvus_formats::grants::{Grant, StoredGrants};
 use eyrie_milvus_formats::ids::{CollectionId, DatabaseId, PartitionId, TaskId};
@@ -18,7 +19,6 @@ use eyrie_milvus_formats::value::TOMBSTONE;
 use eyrie_milvus_formats::{Key, Roots, Value, proto};
 use prost::Message;
 
-use crate::client::schema;
 use crate::commands::create::place_segments;
 use crate::commands::restore::LoadSettings;
 use crate::{Error, ErrorKind, Result};

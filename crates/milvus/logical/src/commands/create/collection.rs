@@ -1,6 +1,8 @@
 //! Backup of one collection: metadata and segments.
 
 use eyrie_api::milvus as pb;
+use eyrie_milvus_client::limits::MILVUS_POLL;
+use eyrie_milvus_client::{dynamic_field, request, schema};
 use eyrie_milvus_formats::logical::meta::{
     ALL_PARTITIONS, CollectionBackup, IndexInfo, PartitionBackup, SegmentBackup,
 };
@@ -9,8 +11,7 @@ use eyrie_milvus_formats::logical::{CollectionName, find_max_field_id};
 use super::segment_list::keep_flushed;
 use super::segments::Copied;
 use super::{Run, Strategy};
-use crate::client::{dynamic_field, request, schema};
-use crate::limits::{MILVUS_POLL, SEGMENT_ATTEMPTS};
+use crate::limits::SEGMENT_ATTEMPTS;
 use crate::{Error, ErrorKind, Result};
 
 /// A collection that was backed up.

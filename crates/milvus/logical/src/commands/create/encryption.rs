@@ -1,12 +1,12 @@
 //! Databases with encryption at rest: their binlogs need the wrapped key that Milvus exports.
 
+use eyrie_milvus_client::http;
+use eyrie_milvus_client::limits::MILVUS_CALL_LIMIT;
 use eyrie_milvus_formats::logical::meta::DatabaseBackup;
 use eyrie_object_storage::bucket::cause;
 use serde::Deserialize;
 
 use super::Run;
-use crate::client::http;
-use crate::limits::MILVUS_CALL_LIMIT;
 use crate::{Error, ErrorKind, Result};
 
 /// Property that marks an encrypted database.

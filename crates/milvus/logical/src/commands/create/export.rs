@@ -7,6 +7,9 @@
 use std::collections::BTreeMap;
 
 use eyrie_api::milvus as pb;
+use eyrie_milvus_client::limits::MILVUS_POLL;
+use eyrie_milvus_client::reason::Reason;
+use eyrie_milvus_client::request;
 use eyrie_milvus_formats::logical::manifest::Object;
 use eyrie_milvus_formats::logical::meta::{CollectionBackup, SnapshotBackup};
 use eyrie_milvus_formats::logical::{CollectionName, bundle};
@@ -15,9 +18,7 @@ use tokio::time::Instant;
 use super::Run;
 use super::collection::CopiedCollection;
 use super::segments::Copied;
-use crate::client::reason::Reason;
-use crate::client::request;
-use crate::limits::{EXPORT_SILENCE_MAX, MILVUS_POLL, SNAPSHOT_DROP_ATTEMPTS, SNAPSHOT_DROP_PAUSE};
+use crate::limits::{EXPORT_SILENCE_MAX, SNAPSHOT_DROP_ATTEMPTS, SNAPSHOT_DROP_PAUSE};
 use crate::repository::exported::Exported;
 use crate::repository::external::External;
 use crate::{Error, ErrorKind, Result};

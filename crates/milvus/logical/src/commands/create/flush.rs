@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use eyrie_api::milvus as pb;
+use eyrie_milvus_client::milvus::poll_backoff;
+use eyrie_milvus_client::{Version, request};
 use eyrie_milvus_formats::ids::HybridTs;
 use eyrie_milvus_formats::logical::CollectionName;
 use eyrie_milvus_formats::logical::meta::{BackupInfo, CollectionBackup};
@@ -12,8 +14,6 @@ use prost::Message;
 use tokio::time::Instant;
 
 use super::{Run, Strategy};
-use crate::client::milvus::{Version, poll_backoff};
-use crate::client::request;
 use crate::limits::FLUSH_LIMIT;
 use crate::{Error, ErrorKind, Result};
 

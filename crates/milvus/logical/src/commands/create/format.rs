@@ -1,9 +1,9 @@
 //! Storage formats of rows in a backup: copied binlogs or a snapshot export by Milvus.
 
 use eyrie_api::milvus as pb;
+use eyrie_milvus_client::{Milvus, Version};
 
 use super::{Options, Strategy};
-use crate::client::milvus::{Milvus, Version};
 use crate::config::Settings;
 use crate::repository::external::is_reachable;
 use crate::{Error, ErrorKind, Result};

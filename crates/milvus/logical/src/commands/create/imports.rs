@@ -4,16 +4,16 @@
 //! only its keys tell when the others were committed.
 
 use eyrie_api::milvus::PersistentSegmentInfo;
+use eyrie_milvus_client::limits::MILVUS_CALL_LIMIT;
+use eyrie_milvus_client::management::list_hidden_segments;
+use eyrie_milvus_client::rest::number;
 use eyrie_milvus_formats::logical::CollectionName;
 use eyrie_milvus_formats::logical::meta::CollectionBackup;
 use serde_json::json;
 
 use super::Run;
 use crate::Result;
-use crate::client::management::list_hidden_segments;
-use crate::client::rest::number;
 use crate::commands::restore::COMMITS_IMPORTS;
-use crate::limits::MILVUS_CALL_LIMIT;
 
 /// States of an import.
 const COMMITTING: &str = "Committing";

@@ -14,6 +14,7 @@ use eyrie_api::client::{Address, CallError, Client, Config, Repeat, User, prefix
 use eyrie_api::milvus::FieldSchema;
 use eyrie_api::milvus_log::FieldIndex;
 use eyrie_api::pb::RangeRequest;
+use eyrie_milvus_client::schema;
 use eyrie_milvus_formats::logical::meta::{BackupInfo, CollectionBackup, IndexInfo};
 use eyrie_milvus_formats::proto::SegmentInfo;
 use eyrie_object_storage::progress::Reporter;
@@ -22,7 +23,6 @@ use prost::Message;
 use tokio::time::Instant;
 
 use super::Options;
-use crate::client::schema;
 use crate::config::EtcdSettings;
 use crate::limits::{ETCD_ANSWER_LEN_MAX, ETCD_CALL_LIMIT};
 use crate::{Error, ErrorKind, Result};

@@ -4,14 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use eyrie_api::milvus::PersistentSegmentInfo;
+use eyrie_milvus_client::Version;
+use eyrie_milvus_client::limits::MILVUS_CALL_LIMIT;
+use eyrie_milvus_client::reason::Reason;
+use eyrie_milvus_client::rest::number;
 use eyrie_milvus_formats::logical::CollectionName;
 use serde_json::{Value, json};
 
 use super::Run;
-use crate::client::milvus::Version;
-use crate::client::reason::Reason;
-use crate::client::rest::number;
-use crate::limits::{MILVUS_CALL_LIMIT, SEGMENTS_ASKED};
+use crate::limits::SEGMENTS_ASKED;
 use crate::{Error, ErrorKind, Result};
 
 /// First version that returns the binlogs of a segment.

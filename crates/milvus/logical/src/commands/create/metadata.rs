@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use eyrie_api::milvus as pb;
-use eyrie_basics::UnixMillis;
-use eyrie_basics::hex;
+use eyrie_basics::{UnixMillis, hex};
+use eyrie_milvus_client::{Version, rbac, schema};
 use eyrie_milvus_formats::ids::HybridTs;
 use eyrie_milvus_formats::logical::manifest::{FailedCollection, MANIFEST_VERSION, Object, SEALED_VERSION};
 use eyrie_milvus_formats::logical::meta::{
@@ -17,8 +17,6 @@ use eyrie_object_storage::ids;
 use futures::TryStreamExt;
 
 use super::Run;
-use crate::client::milvus::Version;
-use crate::client::{rbac, schema};
 use crate::repository::checksums::HASH;
 use crate::repository::sealing;
 use crate::repository::store::ROWS;

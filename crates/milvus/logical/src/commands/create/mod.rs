@@ -14,6 +14,7 @@ mod encryption;
 mod export;
 mod flush;
 mod format;
+mod gc_pause;
 mod imports;
 mod index_extra;
 mod listed;
@@ -26,6 +27,8 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, Once};
 
 use async_recursion::async_recursion as boxed;
+use eyrie_milvus_client::Milvus;
+use eyrie_milvus_client::rest::Rest;
 use eyrie_milvus_formats::logical::manifest::FailedCollection;
 use eyrie_milvus_formats::logical::meta::{BackupInfo, Log};
 use eyrie_milvus_formats::logical::{BackupName, CollectionName, Filter};
@@ -46,9 +49,6 @@ use self::metadata::there;
 pub(crate) use self::metadata::{complete, put_meta_files, random_id};
 use self::segments::Copied;
 use self::selection::{wanted, warn_of_hidden_collections};
-use crate::client::gc;
-use crate::client::milvus::Milvus;
-use crate::client::rest::Rest;
 use crate::clients::Clients;
 use crate::config::Settings;
 use crate::{Error, Result};
@@ -226,7 +226,7 @@ pub async fn create(clients: &Clients, settings: &Settings, options: &Options, r
         Strategy::MetaOnly => None,
         // A snapshot protects its files from garbage collection.
         _ if is_export => None,
-        _ => Some(gc::pause(settings, reporter).await),
+        _ => Some(gc_pause::pause(settings, reporter).await),
     };
     let (done, failed) = run.collections(&wanted).await;
     if let (true, Some((_, why))) = (done.is_empty(), failed.first()) {

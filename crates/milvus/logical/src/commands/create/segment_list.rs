@@ -6,12 +6,12 @@
 use std::collections::BTreeSet;
 
 use eyrie_api::milvus::PersistentSegmentInfo;
+use eyrie_milvus_client::milvus::poll_backoff;
 use eyrie_milvus_formats::logical::CollectionName;
 use eyrie_milvus_formats::value::SegmentState;
 use tokio::time::Instant;
 
 use super::Run;
-use crate::client::milvus::poll_backoff;
 use crate::limits::FLUSH_LIMIT;
 use crate::{Error, ErrorKind, Result};
 

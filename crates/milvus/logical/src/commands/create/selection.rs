@@ -1,10 +1,10 @@
 //! Selects the databases and collections to back up.
 
 use eyrie_api::milvus as pb;
+use eyrie_milvus_client::{Milvus, Version};
 use eyrie_milvus_formats::logical::{CollectionName, Filter};
 use eyrie_object_storage::progress::Reporter;
 
-use crate::client::milvus::{Milvus, Version};
 use crate::{Error, ErrorKind, Result};
 
 const CHECK_NAMES: &str = "check the names, or omit --filter to back up everything";

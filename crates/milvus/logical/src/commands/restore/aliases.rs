@@ -5,12 +5,11 @@
 
 use std::collections::BTreeSet;
 
+use eyrie_milvus_client::{Milvus, request};
 use eyrie_milvus_formats::logical::CollectionName;
 
 use super::Run;
 use super::plan::Item;
-use crate::client::milvus::Milvus;
-use crate::client::request;
 use crate::repository::journal::Journal;
 use crate::{Error, ErrorKind, Result};
 

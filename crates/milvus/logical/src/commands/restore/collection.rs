@@ -1,5 +1,6 @@
 //! Restores one collection: creates, fills, counts and loads it.
 
+use eyrie_milvus_client::{request, schema};
 use eyrie_milvus_formats::logical::is_load_wanted;
 use eyrie_object_storage::ids;
 
@@ -7,7 +8,6 @@ use super::left_to_do::LeftToDo;
 use super::load::{LoadSettings, list_loaded_partitions};
 use super::plan::{Action, Item};
 use super::{Run, TEMPORARY};
-use crate::client::{request, schema};
 use crate::repository::journal::{Head, Journal};
 use crate::{Error, ErrorKind, Result};
 

@@ -8,6 +8,7 @@ mod long_texts;
 use std::ops::Range;
 
 use bytes::Bytes;
+use eyrie_milvus_client::{dynamic_field, schema};
 use eyrie_milvus_formats::binlog::{Column, Descriptor, FieldReader, Values};
 use eyrie_milvus_formats::ids::FieldId;
 use eyrie_milvus_formats::logical::meta::{CollectionSchema, FieldSchema, SegmentBackup};
@@ -22,7 +23,6 @@ use super::new_times::NewTimes;
 use super::row_selection::VERIFY_BACKUP;
 use super::term_vectors::missing_term_fields;
 use super::{Item, L0Deletes, Run};
-use crate::client::{dynamic_field, schema};
 use crate::limits::{COLUMN_PART_LEN, COLUMN_PART_ROWS, CONVERTED_FILE_LEN_MAX};
 use crate::repository::journal::Journal;
 use crate::{Error, ErrorKind, Result};

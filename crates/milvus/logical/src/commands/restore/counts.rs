@@ -2,13 +2,13 @@
 //!
 //! Milvus's statistics include deleted and expired rows until a compaction removes them; a query never does.
 
+use eyrie_milvus_client::search::unless_invalid;
 use eyrie_milvus_formats::row_bounds::{self, Counting, GivenRows};
 
 use super::Run;
 use super::import::advise_new_start;
 use super::load::list_loaded_partitions;
 use super::plan::{Action, Item};
-use crate::client::search::unless_invalid;
 use crate::repository::journal::Journal;
 use crate::{Error, ErrorKind, Result};
 

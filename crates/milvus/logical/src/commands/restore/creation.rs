@@ -1,6 +1,7 @@
 //! Creates a collection with its fields and properties, in whichever way Milvus accepts each of them.
 
 use eyrie_api::milvus as pb;
+use eyrie_milvus_client::{Version, request, schema};
 use eyrie_milvus_formats::broadcast::TRUNCATING;
 use eyrie_milvus_formats::logical::MAX_FIELD_ID;
 use eyrie_milvus_formats::snapshot_jobs::PRESERVE_FIELD_IDS;
@@ -9,8 +10,6 @@ use prost::Message;
 use super::import::REST_IMPORTS;
 use super::left_to_do::LeftToDo;
 use super::{Item, Run};
-use crate::client::milvus::Version;
-use crate::client::{request, schema};
 use crate::{ErrorKind, Result};
 
 /// The property with which Milvus does not call the models of functions to test them, and its first release.

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use eyrie_api::milvus as pb;
+use eyrie_milvus_client::limits::MILVUS_POLL;
+use eyrie_milvus_client::{Milvus, request};
 use eyrie_milvus_formats::logical::CollectionName;
 use eyrie_milvus_formats::logical::meta::{BackupInfo, FORMAT_SNAPSHOT};
 use eyrie_object_storage::bucket::Bucket;
@@ -13,11 +15,9 @@ use super::changes::unwanted;
 use super::counts::rows_expire;
 use super::plan::{Action, Item, Options};
 use super::{Begun, Origin, Run};
-use crate::client::milvus::Milvus;
-use crate::client::request;
 use crate::commands::create::EXPORTS;
 use crate::config::Settings;
-use crate::limits::{EXPORT_SILENCE_MAX, MILVUS_POLL};
+use crate::limits::EXPORT_SILENCE_MAX;
 use crate::repository::exported::Exported;
 use crate::repository::external::{External, is_reachable};
 use crate::repository::journal::{Head, Journal};

@@ -1,15 +1,15 @@
 //! Runs one import in Milvus.
 
 use eyrie_api::milvus as pb;
+use eyrie_milvus_client::limits::MILVUS_POLL;
+use eyrie_milvus_client::reason::Reason;
+use eyrie_milvus_client::rest::ImportState;
+use eyrie_milvus_client::{Version, request};
 use tokio::time::Instant;
 
 use super::plan::{Action, Item};
 use super::{Origin, Run};
-use crate::client::milvus::Version;
-use crate::client::reason::Reason;
-use crate::client::request;
-use crate::client::rest::ImportState;
-use crate::limits::{IMPORT_SILENCE_MAX, MILVUS_POLL};
+use crate::limits::IMPORT_SILENCE_MAX;
 use crate::repository::journal::Journal;
 use crate::{Error, ErrorKind, Result};
 

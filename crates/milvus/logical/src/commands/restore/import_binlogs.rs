@@ -1,6 +1,7 @@
 //! Imports binlogs that are not part of a backup, at paths known to the caller.
 
 use eyrie_api::milvus as pb;
+use eyrie_milvus_client::schema;
 use eyrie_milvus_formats::logical::meta::FieldSchema;
 use eyrie_object_storage::progress::Reporter;
 
@@ -8,7 +9,6 @@ use super::import::{Import, segment_path};
 use super::left_to_do::LeftToDo;
 use super::{Item, Options, Origin, Run};
 use crate::Result;
-use crate::client::schema;
 use crate::clients::Clients;
 use crate::config::Settings;
 use crate::repository::journal::Journal;

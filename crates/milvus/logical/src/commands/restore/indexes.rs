@@ -1,6 +1,7 @@
 //! Drops and creates the indexes of a restored collection.
 
 use eyrie_api::milvus as pb;
+use eyrie_milvus_client::request;
 use eyrie_milvus_formats::logical::meta::IndexInfo;
 use eyrie_milvus_formats::logical::{CollectionName, is_vector_type};
 
@@ -8,7 +9,6 @@ use super::Run;
 use super::left_to_do::LeftToDo;
 use super::plan::{Action, Item};
 use crate::Result;
-use crate::client::request;
 
 /// The properties that an index can get later. With them, Milvus refuses to create an AUTOINDEX.
 const ALTERABLE: [&str; 3] = ["mmap.enabled", "indexoffsetcache.enabled", "warmup"];

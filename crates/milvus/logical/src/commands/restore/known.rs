@@ -1,5 +1,6 @@
 //! Known problems of specific Milvus versions, reported before anything is changed.
 
+use eyrie_milvus_client::{Milvus, Version};
 use eyrie_milvus_formats::ReleaseFault;
 use eyrie_milvus_formats::logical::layout;
 use eyrie_milvus_formats::logical::meta::SegmentBackup;
@@ -7,7 +8,6 @@ use eyrie_milvus_formats::row_bounds::TTL;
 
 use super::import::COMMITS_IMPORTS;
 use super::plan::{Action, Item};
-use crate::client::milvus::{Milvus, Version};
 use crate::config::{Provider, Settings};
 use crate::{Error, ErrorKind, Result};
 

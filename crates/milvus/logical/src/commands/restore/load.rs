@@ -3,13 +3,14 @@
 use std::time::Instant;
 
 use eyrie_api::milvus as pb;
+use eyrie_milvus_client::limits::MILVUS_POLL;
+use eyrie_milvus_client::{Milvus, request};
 use eyrie_milvus_formats::logical::meta::{CollectionBackup, CollectionSchema, FieldSchema};
 use eyrie_milvus_formats::logical::{CollectionName, is_load_wanted};
 
 use super::Run;
-use crate::client::request;
-use crate::limits::{LOAD_SILENCE_MAX, MILVUS_POLL};
-use crate::{Error, ErrorKind, Milvus, Result};
+use crate::limits::LOAD_SILENCE_MAX;
+use crate::{Error, ErrorKind, Result};
 
 const DEFAULT_RESOURCE_GROUP: &str = "__default_resource_group";
 

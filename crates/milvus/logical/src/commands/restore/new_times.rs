@@ -7,10 +7,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use eyrie_milvus_client::request;
 use eyrie_milvus_formats::binlog::{Values, read_values};
 use eyrie_milvus_formats::ids::HybridTs;
 use eyrie_milvus_formats::logical::CollectionName;
 use eyrie_milvus_formats::logical::meta::SegmentBackup;
+use eyrie_milvus_formats::row_bounds::TTL;
 use eyrie_milvus_formats::salvage::schema::TIME_FIELD;
 use eyrie_milvus_formats::salvage::{PrimaryKey, Rows};
 use eyrie_milvus_formats::undo::select_keys;
@@ -19,10 +21,8 @@ use eyrie_text::plural;
 use super::import::{COMMITS_IMPORTS, REST_IMPORTS};
 use super::{Item, Run};
 use crate::Result;
-use crate::client::request;
 use crate::limits::KEYS_PER_QUERY;
 use crate::repository::journal::{Head, Journal};
-use eyrie_milvus_formats::row_bounds::TTL;
 
 /// Maps the timestamps of a collection's rows to consecutive ones.
 pub(super) struct NewTimes {

@@ -6,13 +6,13 @@
 //!
 //! The journal has the IDs of both collections, so the same command resumes after any step.
 
+use eyrie_milvus_client::search::release;
+use eyrie_milvus_client::{grants, request};
 use eyrie_milvus_formats::logical::CollectionName;
 
 use super::load::adopt_load;
 use super::swap::{Swap, find_replaced, temporary_name};
 use super::{Action, Begun, Item, Run, find_progress};
-use crate::client::search::release;
-use crate::client::{grants, request};
 use crate::repository::checksums::short_hash;
 use crate::repository::journal::Journal;
 use crate::{Error, Result};

@@ -1,13 +1,13 @@
 //! Imports over REST, for Milvus 2.4 and newer.
 
+use eyrie_milvus_client::limits::MILVUS_CALL_LIMIT;
+use eyrie_milvus_client::reason::Reason;
+use eyrie_milvus_client::rest::{ImportState, number};
 use serde_json::{Map, Value, json};
 
 use super::Run;
 use super::import::Import;
 use super::plan::Item;
-use crate::client::reason::Reason;
-use crate::client::rest::{ImportState, number};
-use crate::limits::MILVUS_CALL_LIMIT;
 use crate::{Error, ErrorKind, Result};
 
 impl Run<'_> {

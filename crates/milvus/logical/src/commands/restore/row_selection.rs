@@ -5,6 +5,7 @@
 
 use std::ops::RangeInclusive;
 
+use eyrie_milvus_client::Version;
 use eyrie_milvus_formats::binlog::{self, Parquet, read_values};
 use eyrie_milvus_formats::ids::FieldId;
 use eyrie_milvus_formats::logical::meta::SegmentBackup;
@@ -15,7 +16,6 @@ use super::Run;
 use super::deletes::{L0Deletes, l0_segments_of};
 use super::import::REST_IMPORTS;
 use super::plan::Item;
-use crate::client::milvus::Version;
 use crate::limits::DELETE_COMPARISONS_MAX;
 use crate::{Error, ErrorKind, Result};
 

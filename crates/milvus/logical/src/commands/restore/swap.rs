@@ -3,12 +3,12 @@
 //! Between [`Swap::prepare`] and [`Swap::execute`] at the latest, the caller records the ID of the live collection. By
 //! that ID, [`find_replaced`] finds it after a crash. The caller also decides whether it is dropped.
 
+use eyrie_milvus_client::{Milvus, grants};
 use eyrie_milvus_formats::logical::CollectionName;
 use eyrie_milvus_formats::restore_names::{HASH_LEN, REPLACED, RESTORING, TIME_FORMAT};
 
-use crate::client::grants;
 use crate::limits::NAME_STEM_LEN_MAX;
-use crate::{Error, Milvus, Result};
+use crate::{Error, Result};
 
 /// The two renamings that replace a collection.
 pub(super) struct Swap<'s> {

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use async_recursion::async_recursion as boxed;
+use eyrie_milvus_client::limits::MILVUS_POLL;
 use eyrie_milvus_formats::ids::SegmentPath;
 use eyrie_milvus_formats::logical::CollectionName;
 use eyrie_milvus_formats::logical::meta::{BackupInfo, CollectionBackup, FieldSchema, KeyValue, PartitionBackup};
@@ -27,7 +28,7 @@ use crate::clients::Clients;
 use crate::commands::restore::import_binlogs::Filling;
 use crate::commands::restore::{self, Item, Options};
 use crate::config::Settings;
-use crate::limits::{MILVUS_POLL, READ_BACK_LIMIT, SALVAGE_IMPORTS};
+use crate::limits::{READ_BACK_LIMIT, SALVAGE_IMPORTS};
 use crate::{Error, ErrorKind, Result};
 
 /// Name prefix of partitions in a collection with a partition key.

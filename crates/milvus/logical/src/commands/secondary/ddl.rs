@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_api::milvus as pb;
-use eyrie_api::milvus_log as log;
+use eyrie_api::{milvus as pb, milvus_log as log};
+use eyrie_milvus_client::schema;
 use eyrie_milvus_formats::logical::is_load_wanted;
 use eyrie_milvus_formats::logical::meta::{
     CollectionBackup, CollectionSchema, DatabaseBackup, IndexInfo, PartitionBackup, RbacMeta,
@@ -11,7 +11,6 @@ use eyrie_milvus_formats::logical::meta::{
 
 use super::message::{Broadcast, MessageType};
 use crate::Result;
-use crate::client::schema;
 
 /// `msg_type` of the two message bodies that include it.
 const CREATE_COLLECTION: i32 = 100;

@@ -6,6 +6,9 @@
 
 use std::collections::BTreeMap;
 
+use eyrie_milvus_client::limits::MILVUS_POLL;
+use eyrie_milvus_client::reason::Reason;
+use eyrie_milvus_client::rest::ImportState;
 use eyrie_milvus_formats::logical::meta::{CollectionBackup, SegmentBackup};
 use tokio::time::Instant;
 
@@ -13,10 +16,8 @@ use super::Run;
 use super::backup::Flushed;
 use super::ddl::{Import, Source};
 use super::stream::{Sent, unique_id};
-use crate::client::reason::Reason;
-use crate::client::rest::ImportState;
 use crate::commands::restore::{Item, L0Deletes, in_words, sum};
-use crate::limits::{IMPORT_SILENCE_MAX, MILVUS_POLL, SECONDARY_SEGMENTS_PER_IMPORT};
+use crate::limits::{IMPORT_SILENCE_MAX, SECONDARY_SEGMENTS_PER_IMPORT};
 use crate::{Error, ErrorKind, Result};
 
 /// Segments of one import.

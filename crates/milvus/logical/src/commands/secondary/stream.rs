@@ -17,6 +17,9 @@ use eyrie_api::milvus as pb;
 use eyrie_api::milvus::replicate_request::Request as Content;
 use eyrie_api::milvus::replicate_response::Response as Confirmed;
 use eyrie_basics::Backoff;
+use eyrie_milvus_client::Milvus;
+use eyrie_milvus_client::limits::{MILVUS_PAUSE_FIRST, MILVUS_PAUSE_MAX};
+use eyrie_milvus_client::milvus::poll_backoff;
 use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::Reporter;
 use tokio::sync::Notify;
@@ -24,8 +27,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::message::{Broadcast, LogMessage, Wal};
-use crate::client::milvus::{Milvus, poll_backoff};
-use crate::limits::{MILVUS_PAUSE_FIRST, MILVUS_PAUSE_MAX, REPLICATE_CHECKPOINT_POLL, REPLICATE_SILENCE_MAX};
+use crate::limits::{REPLICATE_CHECKPOINT_POLL, REPLICATE_SILENCE_MAX};
 use crate::{Error, ErrorKind, Result, locked};
 
 /// An open replicate stream. Dropping it closes all connections.

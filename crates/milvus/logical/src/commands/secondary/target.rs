@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use eyrie_api::milvus as pb;
+use eyrie_milvus_client::Milvus;
+use eyrie_milvus_client::milvus::poll_backoff;
 use eyrie_milvus_formats::logical::meta::BackupInfo;
 use tokio::time::Instant;
 
 use super::Options;
-use crate::client::milvus::{Milvus, poll_backoff};
 use crate::{Error, ErrorKind, Result};
 
 /// Advice for a target that has been used.

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use eyrie_api::milvus as pb;
+use eyrie_milvus_client::request;
+use eyrie_milvus_client::search::release;
 use eyrie_milvus_formats::logical::CollectionName;
 
 use super::import::{StagedRestore, taken_meanwhile};
 use super::progress::{Replaced, Verified};
-use crate::client::request;
-use crate::client::search::release;
 use crate::commands::restore::aliases::Assignment;
 use crate::commands::restore::import::REST_IMPORTS;
 use crate::commands::restore::left_to_do::LeftToDo;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
+use eyrie_milvus_client::{grants, request};
 use eyrie_milvus_formats::logical::{BackupName, CollectionName};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
@@ -10,7 +11,6 @@ use futures::{StreamExt, TryStreamExt};
 
 use super::progress::{Found, PROGRESS, Progress, TargetState, Verified};
 use super::{RunningMilvus, StagedCollection};
-use crate::client::{grants, request};
 use crate::commands::restore::left_to_do::LeftToDo;
 use crate::commands::restore::swap::find_replaced;
 use crate::commands::restore::{Action, Item, Options, Origin, Run, TEMPORARY};

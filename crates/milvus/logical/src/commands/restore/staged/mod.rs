@@ -22,6 +22,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use async_recursion::async_recursion as boxed;
+use eyrie_milvus_client::{MilvusSettings, grants, schema};
 use eyrie_milvus_formats::logical::meta::{BackupInfo, IndexInfo};
 use eyrie_milvus_formats::logical::{BackupName, CollectionName, is_vector_type};
 use eyrie_milvus_formats::restore_names::target_of_temporary;
@@ -33,9 +34,8 @@ use self::progress::{Found, Progress};
 use super::load::adopt_load;
 use super::swap::temporary_name;
 use super::{Action, Item, Options, databases, known, plan};
-use crate::client::{grants, schema};
 use crate::commands::archived::ArchivedCollection;
-use crate::config::{MilvusSettings, Settings};
+use crate::config::Settings;
 use crate::repository::checksums::short_hash;
 use crate::repository::store::Backup;
 use crate::{Clients, Error, ErrorKind, Result};

@@ -1,15 +1,16 @@
 //! Loads the imported rows as they were loaded at the source, counts them and searches them.
 
+use eyrie_milvus_client::limits::MILVUS_POLL;
+use eyrie_milvus_client::search::search_vectors;
 use eyrie_milvus_formats::logical::{CollectionName, is_load_wanted};
 use tokio::time::Instant;
 
 use super::import::StagedRestore;
 use super::progress::Verified;
-use crate::client::search::search_vectors;
 use crate::commands::restore::Item;
 use crate::commands::restore::counts::rows_expire;
 use crate::commands::restore::load::list_loaded_partitions;
-use crate::limits::{COUNT_SETTLES_WITHIN, LOAD_SILENCE_MAX, MILVUS_POLL};
+use crate::limits::{COUNT_SETTLES_WITHIN, LOAD_SILENCE_MAX};
 use crate::repository::journal::Journal;
 use crate::{Error, ErrorKind, Result};
 

@@ -9,9 +9,8 @@ use eyrie_api::milvus as pb;
 use eyrie_milvus_formats::logical::meta::{Grant, Named, RbacMeta, UserInfo};
 use eyrie_object_storage::progress::Reporter;
 
-use super::milvus::{Milvus, Version};
-use super::schema;
-use crate::{Error, ErrorKind, Result};
+use crate::schema;
+use crate::{Error, ErrorKind, Milvus, Result, Version};
 
 /// First version that exports everything at once.
 const AT_ONCE: Version = Version(2, 4, 11);
@@ -22,7 +21,7 @@ const ANY_PRIVILEGE: &str = "*";
 ///
 /// # Errors
 /// Milvus is unreachable, or the user lacks permissions.
-pub(crate) async fn read(milvus: &Milvus, reporter: &Reporter) -> Result<RbacMeta> {
+pub async fn read(milvus: &Milvus, reporter: &Reporter) -> Result<RbacMeta> {
     if milvus.version() >= AT_ONCE {
         return read_at_once(milvus).await;
     }
@@ -38,7 +37,7 @@ pub(crate) async fn read(milvus: &Milvus, reporter: &Reporter) -> Result<RbacMet
 }
 
 /// Reads all users, roles and grants of a Milvus that exports them at once.
-pub(crate) async fn read_at_once(milvus: &Milvus) -> Result<RbacMeta> {
+pub async fn read_at_once(milvus: &Milvus) -> Result<RbacMeta> {
     Ok(milvus.backup_rbac(pb::BackupRbacRequest {}).await?.rbac_meta.map(schema::rbac).unwrap_or_default())
 }
 
@@ -84,7 +83,7 @@ async fn one_by_one(milvus: &Milvus) -> Result<RbacMeta> {
 ///
 /// # Errors
 /// Milvus is unreachable or rejects the request.
-pub(crate) async fn restore(milvus: &Milvus, wanted: &RbacMeta, reporter: &Reporter) -> Result<()> {
+pub async fn restore(milvus: &Milvus, wanted: &RbacMeta, reporter: &Reporter) -> Result<()> {
     let there = if milvus.version() >= AT_ONCE { read_at_once(milvus).await? } else { one_by_one(milvus).await? };
     let mut missing = RbacMeta { users: wanted.users.clone(), ..missing(wanted, &there) };
     let known: BTreeSet<&str> = there.users.iter().map(|user| user.user.as_str()).collect();
@@ -180,7 +179,7 @@ fn privilege_of(grant: &Grant) -> &str {
 }
 
 /// The part of `wanted` that is not in `there`.
-pub(crate) fn missing(wanted: &RbacMeta, there: &RbacMeta) -> RbacMeta {
+pub fn missing(wanted: &RbacMeta, there: &RbacMeta) -> RbacMeta {
     let mut missing = wanted.clone();
     missing.users.retain(|user| !there.users.iter().any(|other| other.user == user.user));
     missing.roles.retain(|role| !there.roles.contains(role));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use eyrie_object_storage as storage;
 
-use crate::client::reason::Reason;
+use crate::reason::Reason;
 
 /// Result of this crate's operations.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -42,12 +42,12 @@ pub enum ErrorKind {
 
 impl ErrorKind {
     /// Whether Milvus has answered, and will give the same answer again.
-    pub(crate) fn is_rejection(self) -> bool {
+    pub fn is_rejection(self) -> bool {
         matches!(self, Self::Refused | Self::Denied | Self::Unsupported)
     }
 
     /// Whether the same command may succeed later, so that what it has done is worth keeping.
-    pub(crate) fn is_passing(self) -> bool {
+    pub fn is_passing(self) -> bool {
         matches!(self, Self::Unavailable | Self::Store)
     }
 
@@ -107,9 +107,9 @@ pub struct Error {
     /// Overrides the advice of `kind`.
     next: Option<Cow<'static, str>>,
     /// What Milvus has said beyond the kind.
-    pub(crate) reason: Option<Reason>,
+    pub reason: Option<Reason>,
     /// Whether the advice replaces the target of a restore, so that no further advice has to.
-    pub(crate) advises_new_target: bool,
+    pub advises_new_target: bool,
     source: Option<Arc<dyn std::error::Error + Send + Sync>>,
 }
 
@@ -126,7 +126,7 @@ impl Error {
 
     /// Keeps the error that has caused this one. The description stays.
     #[must_use]
-    pub(crate) fn caused_by(self, source: impl std::error::Error + Send + Sync + 'static) -> Self {
+    pub fn caused_by(self, source: impl std::error::Error + Send + Sync + 'static) -> Self {
         Self { source: Some(Arc::new(source)), ..self }
     }
 

@@ -7,11 +7,10 @@ use eyrie_api::milvus as pb;
 use eyrie_milvus_formats::grants::{Grant, OBJECT_TYPE};
 use eyrie_milvus_formats::logical::CollectionName;
 
-use super::milvus::{Milvus, Version};
-use crate::{Error, ErrorKind, Result};
+use crate::{Error, ErrorKind, Milvus, Result, Version};
 
 /// The first release in which grants follow a collection to its new name.
-pub(crate) const MOVES_GRANTS: Version = Version(2, 6, 12);
+pub const MOVES_GRANTS: Version = Version(2, 6, 12);
 /// Milvus's numbers of the operations.
 const GRANT: i32 = 0;
 const REVOKE: i32 = 1;
@@ -37,7 +36,7 @@ pub async fn give(milvus: &Milvus, collection: &CollectionName, grants: &BTreeSe
 }
 
 /// The grants that name exactly this collection.
-pub(crate) async fn list(milvus: &Milvus, collection: &CollectionName) -> Result<BTreeSet<Grant>> {
+pub async fn list(milvus: &Milvus, collection: &CollectionName) -> Result<BTreeSet<Grant>> {
     let mut grants = BTreeSet::new();
     for name in list_roles(milvus).await? {
         let role = Some(pb::RoleEntity { name: name.clone() });
@@ -55,7 +54,7 @@ pub(crate) async fn list(milvus: &Milvus, collection: &CollectionName) -> Result
 }
 
 /// Gives a replacement the grants of the live collection, so that it has them from the moment at which it gets the name.
-pub(crate) async fn prepare_swap(milvus: &Milvus, live: &CollectionName, replacement: &CollectionName) -> Result<()> {
+pub async fn prepare_swap(milvus: &Milvus, live: &CollectionName, replacement: &CollectionName) -> Result<()> {
     if milvus.version() < MOVES_GRANTS {
         return Ok(());
     }
@@ -73,7 +72,7 @@ pub(crate) async fn prepare_swap(milvus: &Milvus, live: &CollectionName, replace
 }
 
 /// Moves the grants that have followed a replaced collection back to its earlier name.
-pub(crate) async fn finish_swap(milvus: &Milvus, replaced: &CollectionName, target: &CollectionName) -> Result<()> {
+pub async fn finish_swap(milvus: &Milvus, replaced: &CollectionName, target: &CollectionName) -> Result<()> {
     let grants = match list(milvus, replaced).await {
         // Where that matters, `prepare_swap` has said so.
         Err(failure) if matches!(failure.kind, ErrorKind::Denied | ErrorKind::Unsupported) => return Ok(()),

@@ -13,11 +13,10 @@ use eyrie_milvus_formats::undo::quote;
 use eyrie_object_storage::bucket::Secret;
 use serde::Serialize;
 
-use super::collections::COUNTS_BY_QUERY;
-use super::reason::Reason;
-use super::request;
-use crate::config::{MilvusSettings, Tls};
-use crate::{Error, ErrorKind, Milvus, Result};
+use crate::collections::COUNTS_BY_QUERY;
+use crate::reason::Reason;
+use crate::request;
+use crate::{Error, ErrorKind, Milvus, MilvusSettings, Result, Tls};
 
 /// The property of a collection whose searches must name one value of its partition key.
 const ISOLATION: &str = "partitionkey.isolation";
@@ -152,7 +151,7 @@ pub async fn count_matching(milvus: &Milvus, name: &CollectionName, expr: String
 
 /// Searches each field with dense vectors of a loaded collection. Returns the lowest number of results, if there is
 /// such a field.
-pub(crate) async fn search_vectors(
+pub async fn search_vectors(
     milvus: &Milvus,
     name: &CollectionName,
     not_done: &mut Vec<String>,

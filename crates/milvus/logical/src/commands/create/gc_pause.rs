@@ -3,12 +3,12 @@
 //! The pause expires automatically and is renewed periodically. It is never ended explicitly, since another backup may
 //! still need it. If Milvus can't pause, that is a warning: the backup lists segments again when a binlog disappears.
 
+use eyrie_milvus_client::http::{self, unavailable};
+use eyrie_milvus_client::management::find_login;
 use eyrie_object_storage::bucket::{Secret, cause};
 use eyrie_object_storage::progress::Reporter;
 use tokio::task::JoinSet;
 
-use super::http::{self, unavailable};
-use super::management::find_login;
 use crate::config::Settings;
 use crate::limits::GC_PAUSE;
 use crate::{Error, ErrorKind, Result};

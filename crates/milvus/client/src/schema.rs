@@ -10,24 +10,24 @@ use eyrie_milvus_formats::logical::meta::{self, KeyValue};
 use crate::{Error, Result};
 
 /// Key-value pairs for the metadata files.
-pub(crate) fn pairs(pairs: Vec<pb::KeyValuePair>) -> Vec<KeyValue> {
+pub fn pairs(pairs: Vec<pb::KeyValuePair>) -> Vec<KeyValue> {
     pairs.into_iter().map(|pb::KeyValuePair { key, value }| KeyValue { key, value }).collect()
 }
 
 /// Key-value pairs for Milvus.
-pub(crate) fn pairs_back(pairs: &[KeyValue]) -> Vec<pb::KeyValuePair> {
+pub fn pairs_back(pairs: &[KeyValue]) -> Vec<pb::KeyValuePair> {
     pairs.iter().map(|pair| pb::KeyValuePair { key: pair.key.clone(), value: pair.value.clone() }).collect()
 }
 
 /// An index for the metadata files, without the attributes that only a secondary needs.
-pub(crate) fn index(field_name: String, index_name: String, params: Vec<pb::KeyValuePair>) -> meta::IndexInfo {
+pub fn index(field_name: String, index_name: String, params: Vec<pb::KeyValuePair>) -> meta::IndexInfo {
     let params: BTreeMap<String, String> = params.into_iter().map(|pair| (pair.key, pair.value)).collect();
     let index_type = params.get("index_type").cloned().unwrap_or_default();
     meta::IndexInfo { field_name, index_name, index_type, params, ..meta::IndexInfo::default() }
 }
 
 /// A schema for the metadata files.
-pub(crate) fn schema(schema: pb::CollectionSchema) -> meta::CollectionSchema {
+pub fn schema(schema: pb::CollectionSchema) -> meta::CollectionSchema {
     meta::CollectionSchema {
         name: schema.name,
         description: schema.description,
@@ -41,7 +41,7 @@ pub(crate) fn schema(schema: pb::CollectionSchema) -> meta::CollectionSchema {
 }
 
 /// A field for the metadata files.
-pub(crate) fn field(field: pb::FieldSchema) -> meta::FieldSchema {
+pub fn field(field: pb::FieldSchema) -> meta::FieldSchema {
     let default_value_base64 =
         if field.default_value.is_empty() { String::new() } else { STANDARD.encode(&field.default_value) };
     meta::FieldSchema {
@@ -94,7 +94,7 @@ fn struct_array(array: pb::StructArrayFieldSchema) -> meta::StructArrayField {
 ///
 /// # Errors
 /// A default value can't be decoded.
-pub(crate) fn schema_back(schema: &meta::CollectionSchema, name: &str) -> Result<pb::CollectionSchema> {
+pub fn schema_back(schema: &meta::CollectionSchema, name: &str) -> Result<pb::CollectionSchema> {
     // Milvus adds the hidden dynamic field itself; fields that are being dropped are not restored.
     let fields = schema.fields.iter().filter(|field| !field.is_dynamic && field.state == 0);
     let arrays = schema.struct_array_fields.iter().map(|array| {
@@ -122,7 +122,7 @@ pub(crate) fn schema_back(schema: &meta::CollectionSchema, name: &str) -> Result
 
 /// Removes and returns the fields that were added after the collection was created, to be added again in the same
 /// order. Field IDs are sequential; the hidden dynamic field and the arrays of structs follow the original fields.
-pub(crate) fn fields_added_later(schema: &mut pb::CollectionSchema) -> Vec<pb::FieldSchema> {
+pub fn fields_added_later(schema: &mut pb::CollectionSchema) -> Vec<pb::FieldSchema> {
     schema.fields.sort_by_key(|field| field.field_id);
     let first = schema.fields.first().map_or(0, |field| field.field_id);
     let gap = schema.fields.iter().zip(first..).position(|(field, id)| field.field_id != id);
@@ -138,7 +138,7 @@ pub(crate) fn fields_added_later(schema: &mut pb::CollectionSchema) -> Vec<pb::F
 ///
 /// # Errors
 /// Its default value can't be decoded.
-pub(crate) fn field_back(field: &meta::FieldSchema) -> Result<pb::FieldSchema> {
+pub fn field_back(field: &meta::FieldSchema) -> Result<pb::FieldSchema> {
     let next = "create the collection manually with the field's default value, then restore with \
                 --skip_create_collection";
     let default_value = field.encoded_default().map_err(|bad| Error::from(bad).advise(next))?;
@@ -177,7 +177,7 @@ fn function_back(function: &meta::FunctionSchema) -> pb::FunctionSchema {
 }
 
 /// Describes the first reason why a collection cannot take the rows of a backup. Fields are matched by name.
-pub(crate) fn difference(backup: &meta::CollectionSchema, found: &meta::CollectionSchema) -> Option<String> {
+pub fn difference(backup: &meta::CollectionSchema, found: &meta::CollectionSchema) -> Option<String> {
     let (stored, existing) = (backup.list_stored_fields(), found.list_stored_fields());
     for field in &stored {
         match existing.iter().find(|other| other.name == field.name) {
@@ -215,7 +215,7 @@ fn takes_values_of(target: &meta::FieldSchema, source: &meta::FieldSchema) -> bo
 }
 
 /// Users and roles for the metadata files.
-pub(crate) fn rbac(rbac: pb::RbacMeta) -> meta::RbacMeta {
+pub fn rbac(rbac: pb::RbacMeta) -> meta::RbacMeta {
     let named = |role: pb::RoleEntity| meta::Named { name: role.name };
     meta::RbacMeta {
         users: rbac
@@ -241,7 +241,7 @@ pub(crate) fn rbac(rbac: pb::RbacMeta) -> meta::RbacMeta {
 }
 
 /// A grant for the metadata files.
-pub(crate) fn grant(grant: pb::GrantEntity) -> meta::Grant {
+pub fn grant(grant: pb::GrantEntity) -> meta::Grant {
     let grantor = grant.grantor.map(|grantor| meta::Grantor {
         user: grantor.user.map(|user| meta::Named { name: user.name }),
         privilege: grantor.privilege.map(|privilege| meta::Named { name: privilege.name }),
@@ -256,7 +256,7 @@ pub(crate) fn grant(grant: pb::GrantEntity) -> meta::Grant {
 }
 
 /// Users and roles for Milvus.
-pub(crate) fn rbac_back(rbac: &meta::RbacMeta) -> pb::RbacMeta {
+pub fn rbac_back(rbac: &meta::RbacMeta) -> pb::RbacMeta {
     let role = |named: &meta::Named| pb::RoleEntity { name: named.name.clone() };
     pb::RbacMeta {
         users: rbac

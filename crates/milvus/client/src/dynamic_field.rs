@@ -4,15 +4,14 @@ use eyrie_milvus_formats::logical::CollectionName;
 use eyrie_text::command;
 use serde_json::Value;
 
-use super::management;
-use crate::config::MilvusSettings;
-use crate::{Error, ErrorKind, Result};
+use crate::management;
+use crate::{Error, ErrorKind, MilvusSettings, Result};
 
 /// Returns the ID of the field.
 ///
 /// # Errors
 /// The management API is unreachable, or is that of another Milvus.
-pub(crate) async fn read_id(milvus: &MilvusSettings, name: &CollectionName, collection_id: i64) -> Result<i64> {
+pub async fn read_id(milvus: &MilvusSettings, name: &CollectionName, collection_id: i64) -> Result<i64> {
     // `eyrie.yaml` has no address for that API.
     if milvus.management.is_empty() {
         let what = format!("fields of {name} were dropped, so Milvus does not report the ID of its dynamic field");

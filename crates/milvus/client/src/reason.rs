@@ -2,7 +2,7 @@
 
 /// Why a call has failed, where the next step depends on that.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Reason {
+pub enum Reason {
     /// The collection has no index.
     NoIndex,
     /// A segment does not exist any more.
@@ -25,7 +25,7 @@ pub(crate) enum Reason {
 
 impl Reason {
     /// The reason in a message. `call` is the name of a gRPC call, or a path of the REST API.
-    pub(super) fn parse(call: &str, message: &str) -> Option<Reason> {
+    pub(crate) fn parse(call: &str, message: &str) -> Option<Reason> {
         let (phrase, reason) = match call.trim_start_matches("/v2/vectordb/") {
             "describe_index" => ("index not found", Reason::NoIndex),
             "segments/describe" => ("not found", Reason::NoSegment),

@@ -10,7 +10,7 @@ use crate::{Error, ErrorKind, Result};
 
 /// Creates a client with `limit` as the default request timeout. It trusts the system's CA certificates and the
 /// certificates in the file `ca`, including a self-signed server certificate.
-pub(crate) fn client(ca: Option<&String>, limit: Duration) -> Result<reqwest::Client> {
+pub fn client(ca: Option<&String>, limit: Duration) -> Result<reqwest::Client> {
     // Fails if a provider is already installed, which is fine: the process uses only this one.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let trust = Tls::trusting(ca.map(Path::new)).map_err(invalid)?;
@@ -23,7 +23,7 @@ fn invalid(error: impl std::error::Error + Send + Sync + 'static) -> Error {
 }
 
 /// The error of a request without a usable response.
-pub(super) fn unavailable(why: impl Into<String>) -> Error {
+pub fn unavailable(why: impl Into<String>) -> Error {
     Error::new(ErrorKind::Unavailable, why)
 }
 

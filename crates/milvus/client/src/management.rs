@@ -5,14 +5,13 @@ use std::collections::BTreeSet;
 use eyrie_object_storage::bucket::{Secret, cause};
 use serde_json::Value;
 
-use super::http::{self, unavailable};
-use super::rest::number;
-use crate::Result;
-use crate::config::{MilvusSettings, Tls};
+use crate::http::{self, unavailable};
 use crate::limits::MILVUS_CALL_LIMIT;
+use crate::rest::number;
+use crate::{MilvusSettings, Result, Tls};
 
 /// The segments that Milvus hides, since their import is not committed, of a collection that has segments.
-pub(crate) async fn list_hidden_segments(milvus: &MilvusSettings, collection_id: i64) -> Result<BTreeSet<i64>> {
+pub async fn list_hidden_segments(milvus: &MilvusSettings, collection_id: i64) -> Result<BTreeSet<i64>> {
     // Without `in`, Milvus lists the segments that its data nodes are writing.
     let listed = get(milvus, &format!("_dc/segments?in=dc&collection_id={collection_id}")).await?;
     let segments = listed.as_array().ok_or_else(|| unavailable("the response is not a list"))?;
@@ -27,7 +26,7 @@ pub(crate) async fn list_hidden_segments(milvus: &MilvusSettings, collection_id:
 }
 
 /// Requests a path below `/api/v1`.
-pub(super) async fn get(milvus: &MilvusSettings, path: &str) -> Result<Value> {
+pub(crate) async fn get(milvus: &MilvusSettings, path: &str) -> Result<Value> {
     if milvus.management.is_empty() {
         return Err(unavailable("the address of the management API is not set"));
     }
@@ -47,7 +46,7 @@ pub(super) async fn get(milvus: &MilvusSettings, path: &str) -> Result<Value> {
 }
 
 /// The user and the password, if the management API may get them.
-pub(super) fn find_login(milvus: &MilvusSettings) -> Option<(String, Secret)> {
+pub fn find_login(milvus: &MilvusSettings) -> Option<(String, Secret)> {
     milvus.user.clone().zip(milvus.password.clone()).filter(|_| may_get_password(milvus))
 }
 

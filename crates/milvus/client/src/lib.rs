@@ -1,22 +1,32 @@
-//! Calls of Milvus's API.
+//! A client of a running Milvus.
+//!
+//! [`Milvus`] calls the public gRPC API, and repeats only what is safe to repeat. [`rest`] has the calls that gRPC lacks, and
+//! [`management`] reads what neither shows. Milvus gives many reasons only in words; [`reason`] alone reads those sentences.
 
 mod collections;
-pub(crate) mod dynamic_field;
+pub mod dynamic_field;
+mod error;
 pub mod flush;
-pub(crate) mod gc;
 pub mod grants;
-pub(crate) mod http;
-pub(crate) mod management;
-pub(crate) mod milvus;
+pub mod http;
+pub mod limits;
+pub mod management;
+pub mod milvus;
 pub mod queries;
-pub(crate) mod rbac;
-pub(crate) mod reason;
-pub(crate) mod rest;
+pub mod rbac;
+pub mod reason;
+pub mod rest;
 pub mod rows;
-pub(crate) mod schema;
+pub mod schema;
 pub mod search;
+mod settings;
+
+pub use self::error::{Error, ErrorKind, Result};
+pub use self::milvus::{Milvus, Version};
+pub use self::settings::{MilvusSettings, Tls};
 
 /// Builds a request that names a collection and its database. Fields that are not given have their defaults.
+#[macro_export]
 macro_rules! request {
     ($collection:expr, $kind:ident { $($field:ident $(: $value:expr)?),* $(,)? }) => {{
         #[allow(clippy::needless_update, reason = "some requests have no further fields")]
@@ -29,4 +39,3 @@ macro_rules! request {
         request
     }};
 }
-pub(crate) use request;

@@ -6,17 +6,16 @@ use std::time::Duration;
 use eyrie_object_storage::bucket::{Secret, cause};
 use serde_json::Value;
 
-use super::http;
-use super::reason::Reason;
-use crate::config::MilvusSettings;
+use crate::http;
 use crate::limits::MILVUS_CALL_LIMIT;
-use crate::{Error, ErrorKind, Result};
+use crate::reason::Reason;
+use crate::{Error, ErrorKind, MilvusSettings, Result};
 
 /// Server-side timeout of a request in seconds: listing the files of an import can take long.
 const REQUEST_TIMEOUT_SECS: &str = "600";
 
 /// REST client.
-pub(crate) struct Rest {
+pub struct Rest {
     /// The client, or why it could not be created.
     client: Result<reqwest::Client>,
     address: String,
@@ -25,7 +24,7 @@ pub(crate) struct Rest {
 
 impl Rest {
     /// Creates a client with the address and credentials in the settings.
-    pub(crate) fn new(milvus: &MilvusSettings) -> Rest {
+    pub fn new(milvus: &MilvusSettings) -> Rest {
         Rest {
             client: http::client(milvus.ca.as_ref(), MILVUS_CALL_LIMIT),
             address: milvus.rest.clone(),
@@ -37,7 +36,7 @@ impl Rest {
     ///
     /// # Errors
     /// [`ErrorKind::Unavailable`] if there was no response, [`ErrorKind::Refused`] if Milvus returned an error.
-    pub(crate) async fn post(&self, path: &str, body: &Value, limit: Duration) -> Result<Value> {
+    pub async fn post(&self, path: &str, body: &Value, limit: Duration) -> Result<Value> {
         let away = |why: String| {
             let next = "check milvus.rest.endpoint (default: Milvus's address and port)";
             Error::new(
@@ -78,7 +77,7 @@ impl Rest {
 }
 
 /// State of an import in Milvus.
-pub(crate) enum ImportState {
+pub enum ImportState {
     /// Milvus tells none.
     Unknown,
     /// In progress.
@@ -93,7 +92,7 @@ pub(crate) enum ImportState {
 
 impl ImportState {
     /// Reads the description of an import. Also returns a value that changes as the import progresses.
-    pub(crate) fn parse(data: &Value) -> (ImportState, String) {
+    pub fn parse(data: &Value) -> (ImportState, String) {
         let name = data["state"].as_str().unwrap_or_default();
         let state = match name {
             "" => ImportState::Unknown,
@@ -113,6 +112,6 @@ impl ImportState {
 }
 
 /// A 64-bit integer, which some responses encode as a string.
-pub(crate) fn number(value: &Value) -> Option<i64> {
+pub fn number(value: &Value) -> Option<i64> {
     value.as_i64().or_else(|| value.as_str()?.parse().ok())
 }

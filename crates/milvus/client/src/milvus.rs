@@ -20,13 +20,12 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 use tonic_prost::ProstCodec;
 
-use crate::client::reason::Reason;
-use crate::config::{MilvusSettings, Tls};
 use crate::limits::{
     MILVUS_ANSWER_LEN_MAX, MILVUS_CALL_LIMIT, MILVUS_DIAL_LIMIT, MILVUS_PAUSE_FIRST, MILVUS_PAUSE_MAX, MILVUS_POLL,
     MILVUS_POLL_FIRST, MILVUS_RATE_TIMEOUT, MILVUS_READ_ATTEMPTS,
 };
-use crate::{Error, ErrorKind, Result};
+use crate::reason::Reason;
+use crate::{Error, ErrorKind, MilvusSettings, Result, Tls};
 
 /// Error codes of rate limiting, old and new.
 const RATE_LIMIT: (i32, i32) = (49, 8);
@@ -60,13 +59,13 @@ impl fmt::Display for Version {
 }
 
 /// Pauses between polls of an operation in Milvus.
-pub(crate) fn poll_backoff() -> Backoff {
+pub fn poll_backoff() -> Backoff {
     Backoff::new(MILVUS_POLL_FIRST, MILVUS_POLL)
 }
 
 /// Whether a call may be retried when no response arrived.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Repeat {
+pub(crate) enum Repeat {
     Read,
     Write,
     /// Not even after a rate limit: the caller must decide again.
@@ -161,7 +160,7 @@ impl Milvus {
     }
 
     /// Makes a call, and decodes its response as an `R`. `database` is empty if the call concerns none.
-    pub(super) async fn call_as<R: prost::Message + Default + WithStatus>(
+    pub(crate) async fn call_as<R: prost::Message + Default + WithStatus>(
         &self,
         name: &str,
         repeat: Repeat,
@@ -263,7 +262,7 @@ impl Milvus {
     }
 
     /// Converts a gRPC error.
-    pub(crate) fn broken(&self, call: &str, status: &Status) -> Error {
+    pub fn broken(&self, call: &str, status: &Status) -> Error {
         let what = format!("Milvus at {}: {call} failed: {}", self.place, status.message());
         match status.code() {
             Code::Unauthenticated | Code::PermissionDenied => {
@@ -278,7 +277,7 @@ impl Milvus {
     ///
     /// # Errors
     /// Milvus rejects the stream.
-    pub(crate) async fn replicate(
+    pub async fn replicate(
         &self,
         source: &str,
         messages: impl futures::Stream<Item = pb::ReplicateRequest> + Send + 'static,
@@ -300,18 +299,18 @@ impl Milvus {
     }
 
     /// How far the cluster `source` was replicated to a physical channel of this one.
-    pub(crate) async fn read_checkpoint(&self, source: &str, channel: &str) -> Result<Option<pb::ReplicateCheckpoint>> {
+    pub async fn read_checkpoint(&self, source: &str, channel: &str) -> Result<Option<pb::ReplicateCheckpoint>> {
         let request = pb::GetReplicateInfoRequest { source_cluster_id: source.into(), target_pchannel: channel.into() };
         Ok(self.get_replicate_info(request).await?.checkpoint)
     }
 
     /// A timestamp above those of all earlier writes.
-    pub(crate) async fn read_clock(&self) -> Result<HybridTs> {
+    pub async fn read_clock(&self) -> Result<HybridTs> {
         Ok(HybridTs(self.alloc_timestamp(pb::AllocTimestampRequest {}).await?.timestamp))
     }
 
     /// Gives a collection another name in its database.
-    pub(crate) async fn rename_collection(&self, collection: &CollectionName, new_name: &str) -> Result<()> {
+    pub async fn rename_collection(&self, collection: &CollectionName, new_name: &str) -> Result<()> {
         let CollectionName { database: db_name, name: old_name } = collection.clone();
         let new_db_name = db_name.clone();
         let request = pb::RenameCollectionRequest { db_name, old_name, new_name: new_name.to_owned(), new_db_name };
@@ -320,7 +319,7 @@ impl Milvus {
 }
 
 /// A response with a Milvus status.
-pub(super) trait WithStatus {
+pub(crate) trait WithStatus {
     fn status(&self) -> pb::Status;
 }
 
@@ -341,7 +340,7 @@ impl WithStatus for pb::GetReplicateInfoResponse {
 macro_rules! calls {
     (in $find_database:expr; $($repeat:ident $name:ident($request:ident) -> $answer:ident;)*) => {
         impl Milvus {
-            $(pub(crate) async fn $name(&self, request: pb::$request) -> Result<pb::$answer> {
+            $(pub async fn $name(&self, request: pb::$request) -> Result<pb::$answer> {
                 let find_database: fn(&pb::$request) -> &str = $find_database;
                 let database = find_database(&request).to_owned();
                 self.call(stringify!($name), Repeat::$repeat, &database, request).await

@@ -7,8 +7,8 @@ use eyrie_milvus_formats::ids::HybridTs;
 use eyrie_milvus_formats::logical::CollectionName;
 use prost::Message;
 
-use super::milvus::{Repeat, WithStatus};
-use super::request;
+use crate::milvus::{Repeat, WithStatus};
+use crate::request;
 use crate::{Error, ErrorKind, Milvus, Result};
 
 /// The consistency level at which a query waits for the time that it names.

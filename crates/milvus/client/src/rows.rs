@@ -9,8 +9,8 @@ use eyrie_milvus_formats::logical::meta::CollectionSchema;
 use eyrie_milvus_formats::salvage::PrimaryKey;
 use eyrie_milvus_formats::undo::decode_keys;
 
-use super::{request, schema};
 use crate::{Milvus, Result};
+use crate::{request, schema};
 
 /// A collection as Milvus has it now.
 #[derive(Debug, Clone, PartialEq)]
