@@ -32,7 +32,7 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::exit;
 
-use eyrie_archive::archive::readers::Leasing;
+use eyrie_archive::leases::Leasing;
 
 /// The result of a command or of a step. An error has been printed, and only its exit code is left.
 type Exit<T = i32> = Result<T, i32>;

@@ -5,9 +5,9 @@ use std::convert::Infallible;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use eyrie_archive::archive::state_file;
 use eyrie_archive::config::{AgentSection, Config};
 use eyrie_archive::progress::Reporter;
+use eyrie_archive::state_file;
 
 use crate::alarms::{AlarmKind, JobQueue, NoticeTracker, WaitingJob};
 use crate::clock::Now;

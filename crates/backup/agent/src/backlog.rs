@@ -4,8 +4,8 @@
 use std::convert::Infallible;
 use std::path::PathBuf;
 
-use eyrie_archive::archive::state_file;
 use eyrie_archive::config::Config;
+use eyrie_archive::state_file;
 use eyrie_archive::wording::{duration, plural};
 use eyrie_basics::UnixMillis;
 use serde::{Deserialize, Serialize};

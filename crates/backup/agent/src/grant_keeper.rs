@@ -3,11 +3,10 @@
 use std::convert::Infallible;
 use std::time::Instant;
 
-use eyrie_archive::Result;
-use eyrie_archive::archive::state_file;
 use eyrie_archive::config::{Config, MilvusSection};
 use eyrie_archive::progress::Reporter;
 use eyrie_archive::source::Source;
+use eyrie_archive::{Result, state_file};
 use eyrie_basics::UnixMillis;
 use eyrie_catalog::Revision;
 use eyrie_milvus_client::{Milvus, grants};

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use eyrie_archive::archive::state_file;
 use eyrie_archive::config::AgentSection;
+use eyrie_archive::state_file;
 use eyrie_basics::{Backoff, UnixMillis};
 use serde::{Deserialize, Serialize};
 

@@ -2,10 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use eyrie_archive::archive::readers::finish_releases;
-use eyrie_archive::archive::state_file;
 use eyrie_archive::config::{AgentSection, Config, When};
-use eyrie_archive::{Archive, progress, threads};
+use eyrie_archive::leases::finish_releases;
+use eyrie_archive::{Archive, progress, state_file, threads};
 use eyrie_basics::UnixMillis;
 use eyrie_capture::maintenance::expire::{CHOOSE_POLICY, ExpiryResult, SettledExpiry, Survey};
 use eyrie_capture::maintenance::locks;

@@ -5,12 +5,12 @@
 use std::convert::Infallible;
 use std::path::PathBuf;
 
-use eyrie_archive::archive::setup::{without_secrets, write_config};
-use eyrie_archive::archive::state_file;
 use eyrie_archive::config::{Config, MilvusSection};
 use eyrie_archive::milvus_bucket::ROOT_DEFAULT;
 use eyrie_archive::progress::Reporter;
+use eyrie_archive::setup::{without_secrets, write_config};
 use eyrie_archive::source::Source;
+use eyrie_archive::state_file;
 use eyrie_basics::UnixMillis;
 use eyrie_deployment::init::{Difference, Locations};
 use eyrie_deployment::settings::Mode;

@@ -6,15 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use eyrie_archive::config::Config;
+use eyrie_archive::damage::FROZEN;
+use eyrie_archive::{Archive, Error, ErrorKind, Result, threads};
 use eyrie_catalog::assessment::{DamagedFiles, EvidenceDepth};
 use eyrie_catalog::{Catalog, Reading, Seq, names};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
-
-use eyrie_archive::archive::download::FROZEN;
-use eyrie_archive::config::Config;
-use eyrie_archive::{Archive, Error, ErrorKind, Result, threads};
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 use tokio::sync::{Notify, watch};

@@ -8,11 +8,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use eyrie_archive::archive::state_file;
 use eyrie_archive::config::{Config, ReplicaSection};
 use eyrie_archive::progress::Reporter;
 use eyrie_archive::wording::plural;
-use eyrie_archive::{Archive, Error, ErrorKind, Result, threads};
+use eyrie_archive::{Archive, Error, ErrorKind, Result, state_file, threads};
 use eyrie_capture::maintenance::locks;
 use eyrie_capture::maintenance::repair_from::repair_pack_contents;
 use eyrie_capture::maintenance::replica::{Copier, CopyReport};

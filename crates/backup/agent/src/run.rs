@@ -16,10 +16,9 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_api::listener::Listener;
-use eyrie_archive::archive::state_file;
 use eyrie_archive::config::{Config, When};
 use eyrie_archive::progress::{Event, Reporter};
-use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_archive::{Error, ErrorKind, Result, state_file};
 use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::Bucket;
 use futures::FutureExt;
@@ -30,14 +29,14 @@ use crate::backup_id::identify_backup;
 use crate::clock::Now;
 use crate::connections::serve_http;
 use crate::control::JobControl;
-use crate::http::Pages;
+use crate::http::{self, Pages};
 use crate::job_history::JobHistory;
 use crate::jobs::Job;
 use crate::monitor::{Monitor, SourceCheck};
 use crate::notify::{Notifications, Severity};
 use crate::status::Status;
 use crate::supervisor::Supervisor;
-use crate::{alarm_watch, backlog, grant_keeper, http, lock_keeper, milvus_watch, replicas};
+use crate::{alarm_watch, backlog, grant_keeper, lock_keeper, milvus_watch, replicas};
 
 /// Time for pending notifications when the agent ends.
 const LAST_NOTICES_LIMIT: Duration = Duration::from_secs(5);

@@ -7,8 +7,8 @@ use eyrie_catalog::{Catalog, EndBound, PointInTime, Revision, Scope, Timeline, T
 use eyrie_milvus_formats::wal::ReplayedShard;
 use serde::{Deserialize, Serialize};
 
-use crate::archive::point_in_time::format_at;
 use crate::limits::{RECEIPT_READ_LIMIT, RESTORED_REVISION_JUMP};
+use crate::point_in_time::format_at;
 use crate::source::{DownloadedSnapshot, Source};
 use crate::{RequestedPoint, Result};
 

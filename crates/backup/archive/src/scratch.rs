@@ -3,6 +3,8 @@
 //! Decrypted data belongs in a file without a name. Where another program must find it, use [`Scratch::with_cleaner`].
 
 use std::fs::{File, TryLockError};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -11,7 +13,7 @@ use eyrie_disk::atomic;
 use eyrie_object_storage::ids;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
-use crate::{Error, Result};
+use crate::{Error, ErrorKind, Result};
 
 /// How often a directory is created if other processes remove it at once.
 const CREATE_ATTEMPTS_MAX: usize = 5;
@@ -157,6 +159,33 @@ fn child(file: &Path, directory: &Path) -> Option<Pid> {
         std::fs::read(format!("/proc/{pid}/{part}")).is_ok_and(|text| text.windows(place.len()).any(|one| one == place))
     };
     Pid::from_raw(pid).filter(|_| names_it("cmdline") || names_it("environ"))
+}
+
+/// A temporary file can't be written or read.
+pub fn temporary_fault(scratch: &Path, cause: &std::io::Error) -> Error {
+    Error::new(ErrorKind::LocalFile, cause.to_string())
+        .context(format!("cannot use a temporary file in {}", scratch.display()))
+        .advise("free disk space in that directory, then run the same command again")
+}
+
+/// A path to an open, unlinked file.
+pub fn nameless(file: &File) -> PathBuf {
+    PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()))
+}
+
+/// Creates an unlinked temporary file in a folder, so that a crash leaves no copy of the cluster's keys and secrets behind.
+/// On file systems without `O_TMPFILE`, the file has a name until it is unlinked here.
+///
+/// # Errors
+/// The folder cannot be written.
+pub fn create_temporary(scratch: &Path) -> std::io::Result<File> {
+    let path = scratch.join(format!("eyrie-inside-{}-{}.db", std::process::id(), ids::random_hex(4)));
+    if let Some(file) = atomic::create_unnamed(atomic::parent_of(&path)) {
+        return Ok(file);
+    }
+    let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
+    std::fs::remove_file(path)?;
+    Ok(file)
 }
 
 #[cfg(test)]

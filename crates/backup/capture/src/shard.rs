@@ -1,10 +1,10 @@
 //! `take --shard`: copies a share of the objects for the first backup. `objects/shards/` describes the steps.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::archive::catalog::OpenOptions;
-use eyrie_archive::archive::index::read_index;
 use eyrie_archive::config::invalid;
-use eyrie_archive::{Archive, Result, Unguarded};
+use eyrie_archive::unguarded::catalog::OpenOptions;
+use eyrie_archive::unguarded::index::read_index;
+use eyrie_archive::{Result, unguarded};
 use eyrie_catalog::{Index, Shard};
 use eyrie_milvus_formats::References;
 use futures::future::BoxFuture;
@@ -40,7 +40,7 @@ impl BackupJob {
         let job = ShardJob {
             shard,
             milvus,
-            archive: &Archive::of_writer(self.bucket(), options),
+            archive: &unguarded::open_for_writer(self.bucket(), options),
             seal_to: &self.seal_to,
             pack_from: self.config.milvus.as_ref().and_then(|section| section.pack_from).unwrap_or(PACK_FROM_DEFAULT),
             format,
@@ -53,16 +53,17 @@ impl BackupJob {
     /// and the format that the archive has or will have.
     async fn begin_shard(&self, options: &OpenOptions) -> Result<(Vec<References>, Index, u32)> {
         let mut format = self.config.archive.format.unwrap_or(eyrie_catalog::limits::FORMAT);
-        let index = if let Some(catalog) = shards::check_archive(&Archive::of_writer(self.bucket(), options)).await? {
-            check_encryption(self, &catalog)?;
-            keys::check_recipients(self.bucket(), &catalog, &self.seal_to, &self.reporter).await?;
-            format = catalog.format();
-            read_index(self.bucket(), &catalog).await?
-        } else if self.config.archive.format == Some(1) {
-            return Err(invalid("--shard needs an archive of format 2 or later").advise("remove `archive.format`"));
-        } else {
-            Index::new()
-        };
+        let index =
+            if let Some(catalog) = shards::check_archive(&unguarded::open_for_writer(self.bucket(), options)).await? {
+                check_encryption(self, &catalog)?;
+                keys::check_recipients(self.bucket(), &catalog, &self.seal_to, &self.reporter).await?;
+                format = catalog.format();
+                read_index(self.bucket(), &catalog).await?
+            } else if self.config.archive.format == Some(1) {
+                return Err(invalid("--shard needs an archive of format 2 or later").advise("remove `archive.format`"));
+            } else {
+                Index::new()
+            };
         check_encryption_of_shards(self).await?;
         Ok((first_full(self).await?.milvus.kept, index, format))
     }

@@ -6,14 +6,14 @@
 //! ```
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::archive::setup::Setup;
-use eyrie_archive::archive::upload;
 use eyrie_archive::config::Config;
 use eyrie_archive::milvus_bucket::MilvusBucket;
 use eyrie_archive::progress::{Event, Reporter};
 use eyrie_archive::queue::queue_window;
+use eyrie_archive::setup::Setup;
 use eyrie_archive::source::{DownloadedSnapshot, MemberComparison, Source};
-use eyrie_archive::{Archive, Error, ErrorKind, Result, Unguarded};
+use eyrie_archive::unguarded::{self, upload};
+use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_catalog::limits::COLLECTIONS_NAMED_MAX;
 use eyrie_catalog::record::{
     self, AuthState, Collection, FullTaken, MemberDigest, MilvusSummary, StoredSetup, Unflushed,
@@ -26,8 +26,7 @@ use eyrie_object_storage::ids;
 
 use crate::limits::SNAPSHOT_ATTEMPTS_MAX;
 use crate::objects::milvus::{self, MilvusInstances};
-use crate::watch;
-use crate::watch::{BatchSettings, ChangeStream, ResumePoint};
+use crate::watch::{self, BatchSettings, ChangeStream, ResumePoint};
 
 /// The resources of a backup.
 #[derive(Debug, Clone)]
@@ -76,7 +75,7 @@ impl BackupJob {
         let milvus = config.milvus.as_ref().map(MilvusBucket::open).transpose()?;
         let milvus = milvus.map(|milvus| milvus.copied_to(&archive));
         let source = Source::connect(&config.source()?).await?;
-        let archive = Archive::in_bucket(&config, archive);
+        let archive = unguarded::open_with_pin(&config, archive);
         Ok(Self { source, archive, milvus, seal_to, config, reporter })
     }
 

@@ -3,13 +3,13 @@
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::archive::catalog::OpenOptions;
-use eyrie_archive::archive::running_backup::{is_backup_running, request_renewal};
 use eyrie_archive::config::Config;
 use eyrie_archive::limits::{CLOCKS_APART_SECS, WRITER_QUIET};
 use eyrie_archive::progress::Reporter;
 use eyrie_archive::receipt::RestoreReceipt;
+use eyrie_archive::running_backup::{is_backup_running, request_renewal};
 use eyrie_archive::source::Source;
+use eyrie_archive::unguarded::catalog::OpenOptions;
 use eyrie_archive::wording::duration;
 use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_catalog::{Catalog, Completeness, Revision, UnixMillis, Verdict};

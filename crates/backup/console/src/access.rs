@@ -7,9 +7,8 @@ use std::path::{Path, PathBuf};
 
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use eyrie_api::sites::{Sites, is_loopback};
-use eyrie_archive::archive::pin;
 use eyrie_archive::config::Config;
-use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_archive::{Error, ErrorKind, Result, pin};
 use eyrie_catalog::Sha256;
 use eyrie_disk::atomic;
 use eyrie_object_storage::bucket::SecretSource;

@@ -1,9 +1,9 @@
 //! `diff`: what differs between two points in time, or between one and the source.
 
 use eyrie_archive::Result;
-use eyrie_archive::archive::archive_reader::KeySpace;
-use eyrie_archive::archive::point_in_time::parse_until;
 use eyrie_archive::findings::Warning;
+use eyrie_archive::key_space::KeySpace;
+use eyrie_archive::point_in_time::parse_until;
 use eyrie_archive::source::Source;
 use eyrie_catalog::{PointInTime, TimelineId};
 use eyrie_restore::history::Differences;

@@ -1,7 +1,7 @@
 //! `hold` and `release`: keep a point in time under a label, whatever the retention policy says.
 
 use eyrie_agent::assessment::quote;
-use eyrie_archive::archive::running_backup::is_backup_running;
+use eyrie_archive::running_backup::is_backup_running;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_capture::maintenance::requests;
 use eyrie_capture::take::await_present;

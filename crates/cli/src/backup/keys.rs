@@ -3,8 +3,7 @@
 use std::path::PathBuf;
 
 use eyrie_agent::assessment::quote;
-use eyrie_archive::archive::key_rings;
-use eyrie_archive::{Archive, Result};
+use eyrie_archive::{Archive, Result, ring_name};
 use eyrie_capture::maintenance::keys::{self, KeyChange};
 use eyrie_catalog::keys::{KeyAccess, KeyPlan};
 use eyrie_object_storage::crypto::Recipients;
@@ -161,8 +160,7 @@ impl Overview {
         let catalog = archive.read_catalog().await?.catalog;
         let state = archive.read_key_state(&catalog).await?;
 
-        let rings =
-            state.rings.iter().map(|ring| (key_rings::ring_name(ring), ring.sealed_to.clone(), ring.holds.clone()));
+        let rings = state.rings.iter().map(|ring| (ring_name(ring), ring.sealed_to.clone(), ring.holds.clone()));
         let was_clear = catalog.earlier_keys().iter().any(|period| period.sealed_to.is_empty());
         let has_clear_period = was_clear || catalog.sealed_to().is_empty();
         Ok(Self { keys: catalog.key_access(&state), rings: rings.collect(), has_clear_period })

@@ -41,10 +41,9 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{CommandFactory, Parser, Subcommand};
-use eyrie_archive::archive::differs_from_pin;
-use eyrie_archive::archive::readers::{Leasing, finish_releases};
-use eyrie_archive::archive::typed_time::parse_start;
-use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_archive::leases::{Leasing, finish_releases};
+use eyrie_archive::typed_time::parse_start;
+use eyrie_archive::{Error, ErrorKind, Result, differs_from_pin};
 use eyrie_catalog::Reading;
 use eyrie_text::ArchiveFlags;
 

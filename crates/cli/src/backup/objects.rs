@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use eyrie_agent::assessment::quote;
 use eyrie_archive::Result;
-use eyrie_archive::archive::download::is_damage;
-use eyrie_archive::archive::point_objects::PointObjects;
+use eyrie_archive::damage::is_damage;
+use eyrie_archive::point_objects::PointObjects;
 use eyrie_archive::wording::plural;
 use eyrie_catalog::{Completeness, Entry, HashKind, Sha256, Verdict};
 use eyrie_text::{byte_size, command};

@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use eyrie_agent::assessment::Advisor;
-use eyrie_archive::archive::point_in_time::{is_relative, parse_at_or_label};
-use eyrie_archive::archive::running_backup::is_backup_running;
-use eyrie_archive::archive::typed_time::parse_start;
 use eyrie_archive::config::{Config, MilvusSection, check_endpoints};
+use eyrie_archive::point_in_time::{is_relative, parse_at_or_label};
+use eyrie_archive::running_backup::is_backup_running;
+use eyrie_archive::typed_time::parse_start;
 use eyrie_archive::{Archive, Error, RequestedPoint, Result, When};
 use eyrie_catalog::{Catalog, PointInTime, TimelineId, UnixMillis};
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl, SecretSource};

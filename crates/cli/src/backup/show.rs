@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use eyrie_archive::archive::archive_reader::KeySpace;
+use eyrie_archive::key_space::KeySpace;
 use eyrie_basics::UnixMillis;
 use eyrie_catalog::rows::RowVerdict;
 use eyrie_catalog::{Archived, Catalog, Installation, PointInTime, Revision, Timeline, Verdict};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::path::PathBuf;
 
-use eyrie_archive::archive::typed_time::{localize_times, parse_end, parse_start};
 use eyrie_archive::config::Config;
+use eyrie_archive::typed_time::{localize_times, parse_end, parse_start};
 use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_basics::UnixMillis;
 use eyrie_milvus_formats::undo::Fate;

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use eyrie_archive::Archive;
-use eyrie_archive::archive::traces::has_backup;
+use eyrie_archive::traces::has_backup;
 use eyrie_server::ArchiveCheck;
 
 /// A bucket is retried for minutes, and the member does not look for its peers meanwhile.

@@ -1,8 +1,8 @@
 //! The evidence of a command that looks at a backup from outside.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::archive::running_backup::is_backup_running;
 use eyrie_archive::config::Config;
+use eyrie_archive::running_backup::is_backup_running;
 use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_catalog::assessment::{Evidence, Finding, StoreFault};
 use eyrie_catalog::{Catalog, Reading, UnixMillis};

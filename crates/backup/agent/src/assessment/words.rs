@@ -1,6 +1,6 @@
 //! The sentence and the next step of each finding.
 
-use eyrie_archive::archive::point_in_time::format_at;
+use eyrie_archive::point_in_time::format_at;
 use eyrie_archive::wording::{duration, plural};
 use eyrie_archive::write_checks::{advise_on_write_check, describe_write_check};
 use eyrie_catalog::assessment::{DamagedFiles, EvidenceDepth, Finding, ReplicaFault, StoreFault};

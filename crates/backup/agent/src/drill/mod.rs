@@ -21,6 +21,11 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
+use eyrie_archive::config::Config;
+use eyrie_archive::findings::Warning;
+use eyrie_archive::running_backup::is_backup_running;
+use eyrie_archive::scratch::Scratch;
+use eyrie_archive::{Archive, RequestedPoint, Result};
 use eyrie_capture::maintenance::requests;
 use eyrie_capture::maintenance::verify::accepted;
 use eyrie_catalog::assessment::{Evidence, Judge, Limits, assess};
@@ -30,12 +35,6 @@ use eyrie_catalog::{
 };
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
-
-use eyrie_archive::archive::running_backup::is_backup_running;
-use eyrie_archive::config::Config;
-use eyrie_archive::findings::Warning;
-use eyrie_archive::scratch::Scratch;
-use eyrie_archive::{Archive, RequestedPoint, Result};
 use eyrie_restore::collection::{self, compare};
 use eyrie_restore::limits::BUMP_REVISION;
 use eyrie_restore::open::{self, MEMBER_NAME, OpenRequest, OpenedDirectory};

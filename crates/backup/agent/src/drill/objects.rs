@@ -2,17 +2,16 @@
 
 use std::time::Instant;
 
-use eyrie_archive::archive::neighbors::{StoredObject, in_reading_order};
-use eyrie_archive::archive::relocation::CurrentIndex;
 use eyrie_archive::limits::{CHECKED_BY_LISTING_MIN, LISTED_PER_REQUEST};
+use eyrie_archive::neighbors::{StoredObject, in_reading_order};
+use eyrie_archive::relocation::CurrentIndex;
 use eyrie_archive::{Archive, Error, HeldFiles, Result};
 use eyrie_capture::maintenance::verify;
-use eyrie_catalog::Entry;
 use eyrie_catalog::index::ReferencedRange;
 use eyrie_catalog::limits::{DAMAGED_NAMED_MAX, NAMED_MAX};
-use eyrie_catalog::names;
 use eyrie_catalog::record::{DamagedFile, DrillCheck};
 use eyrie_catalog::verify::Listing;
+use eyrie_catalog::{Entry, names};
 use eyrie_restore::whole::PreparedRestore;
 use eyrie_text::plural;
 use futures::{StreamExt, TryStreamExt};

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::archive::point_in_time::format_at;
 use eyrie_archive::config::QueueConfig;
+use eyrie_archive::point_in_time::format_at;
 use eyrie_archive::{Error, ErrorKind, RequestedPoint, Result, WritesEnd};
 use eyrie_catalog::{PointInTime, SourceLoss};
 use eyrie_deployment::limits::ARCHIVED_WITHIN;

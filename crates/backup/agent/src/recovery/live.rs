@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::archive::archive_reader::KeySpace;
-use eyrie_archive::archive::running_backup::is_backup_running;
 use eyrie_archive::config::Config;
+use eyrie_archive::key_space::KeySpace;
 use eyrie_archive::milvus_bucket::{MilvusBucket, ROOT_DEFAULT};
 use eyrie_archive::queue::{has_checkpoints, locate_queue};
+use eyrie_archive::running_backup::is_backup_running;
 use eyrie_archive::source::Source;
 use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_catalog::assessment::{Evidence, Finding, Judge};

@@ -2,8 +2,8 @@
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::Archive;
-use eyrie_archive::archive::setup::normalize_endpoint;
 use eyrie_archive::config::{Config, MilvusSection};
+use eyrie_archive::setup::normalize_endpoint;
 use eyrie_catalog::UnixMillis;
 use eyrie_object_storage::bucket::BucketUrl;
 use eyrie_restore::whole::{ObjectMode, Request};

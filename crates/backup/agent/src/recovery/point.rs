@@ -5,10 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::archive::archive_reader::{nameless, temporary_fault};
-use eyrie_archive::archive::point_in_time::parse_at_or_label;
-use eyrie_archive::archive::rows::RowCache;
-use eyrie_archive::scratch::Scratch;
+use eyrie_archive::point_in_time::parse_at_or_label;
+use eyrie_archive::rows::RowCache;
+use eyrie_archive::scratch::{Scratch, nameless, temporary_fault};
 use eyrie_archive::{Archive, Error, ErrorKind, RequestedPoint, Result, When};
 use eyrie_catalog::{PointInTime, TimelineId};
 use eyrie_deployment::recover::task::{Restored, Snapshot, StoredPointChoice, Written};

@@ -1,8 +1,8 @@
 //! Names together all secrets of a configuration that a recovery needs and cannot read.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::archive::secrets::list_secrets;
 use eyrie_archive::config::Config;
+use eyrie_archive::secrets::list_secrets;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_object_storage::bucket::SecretSource;
 use eyrie_object_storage::crypto::Identities;

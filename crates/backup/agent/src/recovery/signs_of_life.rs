@@ -4,10 +4,9 @@ use std::io;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_api::client::Address;
-use eyrie_archive::archive::catalog::is_dead;
 use eyrie_archive::config::Config;
 use eyrie_archive::limits::WRITER_QUIET;
-use eyrie_archive::{Archive, Error, Result, When};
+use eyrie_archive::{Archive, Error, Result, When, is_dead};
 use eyrie_catalog::{Catalog, UnixMillis};
 use eyrie_deployment::recover::SignsOfLife;
 use eyrie_object_storage::crypto::Identities;

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::archive::rows::millis_of;
 use eyrie_archive::limits::ROWS_BATCH_LEN;
+use eyrie_archive::rows::millis_of;
 use eyrie_archive::{Error, Result};
 use eyrie_catalog::record::RowMark;
 use eyrie_catalog::{Catalog, Timeline, TimelineId};

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::archive::readers::{RENEW_EVERY, hold_for_recovery, release_for_recovery, renew_for_recovery};
 use eyrie_archive::config::Config;
 use eyrie_archive::findings::Loss;
+use eyrie_archive::readers::{RENEW_EVERY, hold_for_recovery, release_for_recovery, renew_for_recovery};
 use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_catalog::{Revision, TimelineId};
 use eyrie_deployment::recover::task::{

@@ -1,7 +1,9 @@
 //! Archives of several days, for tests of retention and replicas.
 
-use eyrie_archive::Archive;
 use eyrie_archive::progress::Reporter;
+use eyrie_archive::unguarded;
+use eyrie_archive::unguarded::index::store_sorted;
+use eyrie_archive::unguarded::pack::PackWriter;
 use eyrie_capture::maintenance::verify::{CheckDepth, Report, verify};
 use eyrie_catalog::names::{self, Encoding};
 use eyrie_catalog::record::{ObjectsMirrored, Plain, Stored};
@@ -9,9 +11,6 @@ use eyrie_catalog::{
     Catalog, Completeness, Line, Period, Policy, RecordBody, ReferencedRange, Revision, Sha256, SourcePath, TimelineId,
 };
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_unguarded::Unguarded;
-use eyrie_unguarded::archive::index::store_sorted;
-use eyrie_unguarded::archive::pack::PackWriter;
 
 use super::sample::{HOUR, Sample, entry};
 
@@ -42,7 +41,7 @@ pub(crate) fn short_policy() -> Policy {
 }
 
 pub(crate) async fn read(bucket: &Bucket) -> Catalog {
-    Archive::of(bucket).read_catalog().await.unwrap().whole().unwrap()
+    unguarded::open(bucket).read_catalog().await.unwrap().whole().unwrap()
 }
 
 pub(crate) fn state(catalog: &Catalog, revision: i64) -> Completeness {
@@ -93,5 +92,5 @@ pub(crate) async fn add_pack(sample: &mut Sample, objects: &[(&str, i64, Option<
 }
 
 pub(crate) async fn check(bucket: &Bucket) -> Report {
-    verify(&Archive::of(bucket), CheckDepth::Data, &Reporter::none()).await.unwrap()
+    verify(&unguarded::open(bucket), CheckDepth::Data, &Reporter::none()).await.unwrap()
 }

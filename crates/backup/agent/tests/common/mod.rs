@@ -10,10 +10,13 @@ use std::time::Duration;
 use eyrie_api::pb::kv_client::KvClient;
 use eyrie_api::pb::{CompactionRequest, DeleteRangeRequest, PutRequest};
 use eyrie_archive::config::{Config, SourceSection, TailSection};
+use eyrie_archive::key_space::KeySpace;
 use eyrie_archive::milvus_bucket::MilvusBucket;
 use eyrie_archive::progress::Reporter;
 use eyrie_archive::source::Source;
-use eyrie_archive::{Archive, ErrorKind, Result};
+use eyrie_archive::unguarded::catalog::OpenOptions;
+use eyrie_archive::unguarded::index::read_index;
+use eyrie_archive::{Archive, ErrorKind, Result, unguarded};
 use eyrie_capture::snapshot::BackupJob;
 use eyrie_capture::tail::commands::{self, TailHandle};
 use eyrie_capture::tail::run::{RunSummary, Until};
@@ -24,10 +27,6 @@ use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::crypto::{Identities, Recipients};
 use eyrie_restore::whole::{ObjectMode, Request};
 use eyrie_test_support::ports;
-use eyrie_unguarded::Unguarded;
-use eyrie_unguarded::archive::archive_reader::KeySpace;
-use eyrie_unguarded::archive::catalog::OpenOptions;
-use eyrie_unguarded::archive::index::read_index;
 use tonic::transport::{Channel, Endpoint};
 
 pub(crate) mod days;
@@ -238,7 +237,7 @@ pub(crate) async fn backup(etcd: &Etcd, milvus: Option<&Bucket>, archive: &Bucke
     });
     BackupJob {
         source: Source::connect(&config.source().unwrap()).await.unwrap(),
-        archive: Archive::of(archive),
+        archive: unguarded::open(archive),
         milvus,
         seal_to: Recipients::none(),
         config,
@@ -272,7 +271,7 @@ pub(crate) fn start_tail(backup: BackupJob) -> (TailHandle, impl Future<Output =
 
 /// The keys that a request gives, from an archive that is not encrypted.
 pub(crate) async fn read_keys(bucket: &Bucket, catalog: &Catalog, request: eyrie_catalog::RestoreRequest) -> KeySpace {
-    Archive::of(bucket).choose(catalog, request).await.unwrap().hold().await.keys().await.unwrap()
+    unguarded::open(bucket).choose(catalog, request).await.unwrap().hold().await.keys().await.unwrap()
 }
 
 pub(crate) fn open_without_keys(bucket: &Bucket) -> Archive {
@@ -280,7 +279,7 @@ pub(crate) fn open_without_keys(bucket: &Bucket) -> Archive {
 }
 
 pub(crate) fn open_archive(bucket: &Bucket, identities: &Identities) -> Archive {
-    Archive::without_pin(bucket.clone(), identities)
+    unguarded::open_with_keys(bucket.clone(), identities)
 }
 
 pub(crate) async fn take(backup: &BackupJob) -> Result<RunSummary> {
@@ -322,7 +321,7 @@ pub(crate) fn live_pairs(file: &Path) -> BTreeMap<String, Vec<u8>> {
 /// Waits until the archive has this revision.
 pub(crate) async fn wait_for(archive: &Bucket, revision: i64) {
     for _ in 0..600 {
-        if let Ok(reading) = Archive::of(archive).read_catalog().await
+        if let Ok(reading) = unguarded::open(archive).read_catalog().await
             && reading.catalog.current().tail_head.is_some_and(|head| head.0 >= revision)
         {
             return;
@@ -343,7 +342,7 @@ pub(crate) async fn the_first_of_two_writers_stops(archive: &Bucket) {
     take(&two).await.unwrap();
     etcd.put("a", "x").await;
     let ended = tokio::time::timeout(Duration::from_secs(60), first).await.unwrap().unwrap();
-    let me = Archive::of(archive).read_catalog().await.unwrap().catalog.writer().clone();
+    let me = unguarded::open(archive).read_catalog().await.unwrap().catalog.writer().clone();
     match ended {
         Err(error) if error.kind == ErrorKind::TakenOver => assert!(error.cause.contains(me.as_str()), "{me}: {error}"),
         other => panic!("the first writer went on: {other:?}"),
@@ -353,7 +352,7 @@ pub(crate) async fn the_first_of_two_writers_stops(archive: &Bucket) {
 
 /// Checks that every file of the archive matches its record; returns the catalog.
 pub(crate) async fn must_be_whole(archive: &Bucket) -> Catalog {
-    let catalog = Archive::of(archive).read_catalog().await.unwrap().whole().unwrap();
+    let catalog = unguarded::open(archive).read_catalog().await.unwrap().whole().unwrap();
     let mut named: Vec<eyrie_catalog::record::Stored> = Vec::new();
     for line in catalog.timelines() {
         named.extend(line.fulls.values().map(|full| full.taken.stored.clone()));

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use eyrie_archive::unguarded::upload;
 use eyrie_catalog::index::encode_piece;
 use eyrie_catalog::record::{
     Depth, Expired, FullTaken, ObjectsMirrored, ObjectsRemoved, Opened, Plain, Segment, Source, Stored, TailCut,
@@ -15,7 +16,6 @@ use eyrie_catalog::{
 };
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl, RetryConfig};
 use eyrie_object_storage::crypto::Recipients;
-use eyrie_unguarded::archive::upload;
 use futures::TryStreamExt;
 
 pub(crate) const HOUR: i64 = 3_600_000;

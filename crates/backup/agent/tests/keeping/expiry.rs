@@ -6,7 +6,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use eyrie_archive::progress::Reporter;
-use eyrie_archive::{Archive, ErrorKind};
+use eyrie_archive::unguarded::catalog::{OpenOptions, Writer};
+use eyrie_archive::{ErrorKind, unguarded};
 use eyrie_capture::maintenance::expire::{self, ExpiryResult, Survey, delete, expire, prepare};
 use eyrie_capture::maintenance::verify::{CheckDepth, verify};
 use eyrie_catalog::record::{HoleFound, Stored};
@@ -17,8 +18,6 @@ use eyrie_catalog::{
 use eyrie_object_storage::bucket::{Action, Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use eyrie_test_support::{assert_says, says};
-use eyrie_unguarded::Unguarded;
-use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 use tempfile::TempDir;
 
 use super::pack_upkeep::flip;
@@ -70,10 +69,10 @@ fn data(contents: &BTreeMap<String, Bytes>) -> BTreeSet<String> {
 
 /// Checks that the archive is complete and has no leftover files; returns its content.
 async fn settled(bucket: &Bucket) -> (BTreeSet<String>, Catalog) {
-    let report = verify(&Archive::of(bucket), CheckDepth::Data, &Reporter::none()).await.unwrap();
+    let report = verify(&unguarded::open(bucket), CheckDepth::Data, &Reporter::none()).await.unwrap();
     assert!(report.is_well(), "{report:#?}");
-    let catalog = Archive::of(bucket).read_catalog().await.unwrap().whole().unwrap();
-    let left = prepare(&Archive::of(bucket), &catalog, &policy()).await.unwrap();
+    let catalog = unguarded::open(bucket).read_catalog().await.unwrap().whole().unwrap();
+    let left = prepare(&unguarded::open(bucket), &catalog, &policy()).await.unwrap();
     assert!(left.is_empty(), "{left:#?}");
     let contents = contents(bucket).await;
     let own: BTreeSet<String> = catalog.own_files().map(|name| name.to_string()).collect();
@@ -86,7 +85,7 @@ async fn settled(bucket: &Bucket) -> (BTreeSet<String>, Catalog) {
 async fn a_dry_run_lists_exactly_what_is_deleted() {
     let sample = archive().await;
     let before = contents(&sample.bucket).await;
-    let planned = prepare(&Archive::of(&sample.bucket), &sample.catalog, &policy()).await.unwrap();
+    let planned = prepare(&unguarded::open(&sample.bucket), &sample.catalog, &policy()).await.unwrap();
     assert_eq!(contents(&sample.bucket).await, before, "a dry run changes nothing");
     assert!(planned.objects.count >= 5 && planned.orphans == 0, "{planned:#?}");
     let outcome = run(&sample.bucket).await.unwrap();
@@ -129,7 +128,7 @@ async fn killed_at_any_call_the_next_run_does_the_rest() {
                 "dead at call {call}, and nobody noticed"
             );
             // everything that is still referenced is intact, whatever was deleted
-            let report = verify(&Archive::of(&bucket), CheckDepth::Data, &Reporter::none()).await.unwrap();
+            let report = verify(&unguarded::open(&bucket), CheckDepth::Data, &Reporter::none()).await.unwrap();
             assert!(report.is_well(), "{death:?} at call {call}: {report:#?}");
             run(&bucket).await.unwrap();
             assert_eq!(settled(&bucket).await.0, expected, "{death:?} at call {call}");
@@ -167,7 +166,7 @@ async fn locked_files_are_reported_and_tried_again() {
     let outcome = run(&bucket).await.unwrap();
     assert!(outcome.unfinished.is_none() && outcome.deleted == 0 && outcome.left.len() > 10, "{outcome:#?}");
     // readers no longer expect the deleted files
-    assert!(verify(&Archive::of(&bucket), CheckDepth::Structure, &Reporter::none()).await.unwrap().is_well());
+    assert!(verify(&unguarded::open(&bucket), CheckDepth::Structure, &Reporter::none()).await.unwrap().is_well());
     faults.clear();
     run(&bucket).await.unwrap();
     settled(&bucket).await;
@@ -199,14 +198,14 @@ async fn index_line(bucket: &Bucket, catalog: &Catalog) -> RecordBody {
     let text = "the object files/day-00";
     let name = |wrap| names::object(&source.clone(), wrap);
     let nobody = eyrie_object_storage::crypto::Recipients::none();
-    let packed = eyrie_unguarded::archive::upload::bytes(bucket, &nobody, name, text.into()).await.unwrap();
+    let packed = eyrie_archive::unguarded::upload::bytes(bucket, &nobody, name, text.into()).await.unwrap();
     let line = catalog.current();
     let uses = vec![ReferencedRange { timeline: line.id, from: line.newest_revision().unwrap(), to: None }];
     let len = packed.plain.len;
     let entry = crate::common::sample::entry(source, packed.plain, packed.stored, catalog.lived_at(now()), uses);
     let piece = encode_piece(&[Line::Mirrored(entry)]);
     let name = |wrap| names::index(Seq(999), "late", wrap);
-    let piece = eyrie_unguarded::archive::upload::bytes(bucket, &nobody, name, piece.into()).await.unwrap().stored;
+    let piece = eyrie_archive::unguarded::upload::bytes(bucket, &nobody, name, piece.into()).await.unwrap().stored;
     RecordBody::ObjectsMirrored(ObjectsMirrored {
         piece,
         objects: 1,
@@ -305,7 +304,7 @@ async fn a_file_without_a_record_stays_while_it_is_new_or_may_be_the_only_copy()
     let (folder, bucket) = in_folder(&sample.bucket).await;
     let at_once = Policy { min_age: Period::hours(0), ..short_policy() };
     let list = async |catalog: &Catalog| {
-        let prepared = prepare(&Archive::of(&bucket), catalog, &at_once).await.unwrap();
+        let prepared = prepare(&unguarded::open(&bucket), catalog, &at_once).await.unwrap();
         Vec::from_iter(prepared.list_orphans().map(|path| path.to_string()))
     };
 

@@ -2,8 +2,10 @@
 //! revision needs, in listings or to retention.
 
 use bytes::Bytes;
-use eyrie_archive::Archive;
 use eyrie_archive::progress::Reporter;
+use eyrie_archive::unguarded;
+use eyrie_archive::unguarded::catalog::{OpenOptions, Writer};
+use eyrie_archive::unguarded::index::{read_index, rebuild};
 use eyrie_capture::maintenance::requests;
 use eyrie_capture::maintenance::verify::{CheckDepth, Report, verify};
 use eyrie_capture::objects::repair;
@@ -16,9 +18,6 @@ use eyrie_catalog::{
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
-use eyrie_unguarded::Unguarded;
-use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
-use eyrie_unguarded::archive::index::{read_index, rebuild};
 
 use crate::common::open_without_keys;
 use crate::common::sample::{HOUR, Sample, contents, copy_of};
@@ -36,7 +35,7 @@ async fn archive(sample: &mut Sample) {
 }
 
 async fn look(bucket: &Bucket) -> Report {
-    verify(&Archive::of(bucket), CheckDepth::Data, &Reporter::none()).await.unwrap()
+    verify(&unguarded::open(bucket), CheckDepth::Data, &Reporter::none()).await.unwrap()
 }
 
 async fn mended(bucket: &Bucket, keys: &Identities) -> eyrie_archive::Result<(Catalog, Index)> {
@@ -226,7 +225,7 @@ async fn a_checkpoint_of_any_size_is_read() {
     sample.bucket.put(name.as_str(), file).await.unwrap();
     sample.write(record).await;
 
-    let reading = Archive::of(&sample.bucket).read_catalog().await.unwrap();
+    let reading = unguarded::open(&sample.bucket).read_catalog().await.unwrap();
     assert_eq!(reading.whole().unwrap(), sample.catalog);
 }
 
@@ -239,7 +238,7 @@ async fn a_writer_passes_over_an_unusable_checkpoint() {
 
     let writer = Writer::join(&sample.bucket, &OpenOptions::default()).await.unwrap();
     assert_eq!(writer.catalog().spans(), sample.catalog.spans());
-    assert_eq!(Archive::of(&sample.bucket).read_catalog().await.unwrap().damage, []);
+    assert_eq!(unguarded::open(&sample.bucket).read_catalog().await.unwrap().damage, []);
 }
 
 #[tokio::test]
@@ -253,7 +252,7 @@ async fn a_backup_continues_after_a_guest_and_does_not_wait_for_one() {
     requests::record(&open_without_keys(&sample.bucket), results.clone()).await.unwrap();
 
     backup.append(results[0].clone()).await.unwrap();
-    let catalog = Archive::of(&sample.bucket).read_catalog().await.unwrap().whole().unwrap();
+    let catalog = unguarded::open(&sample.bucket).read_catalog().await.unwrap().whole().unwrap();
     assert_eq!(&catalog, backup.catalog());
     assert_eq!(catalog.verifications().len(), 1 + results.len() + 1);
 
@@ -283,7 +282,7 @@ async fn a_takeover_succeeds_against_a_busy_writer() {
 
     // the new writer must repeat its first write, and the busy one uses the pause
     let (slow, faults) = FaultInjector::over(&sample.bucket);
-    Archive::of(&slow).read_catalog().await.unwrap();
+    unguarded::open(&slow).read_catalog().await.unwrap();
     let reads = faults.calls();
     faults.restart_count();
     (1..=2).for_each(|call| faults.at(reads + call, Fault::Busy));
@@ -312,10 +311,10 @@ async fn a_sealed_archive_needs_a_key_only_for_what_no_piece_names() {
     let before = read_index(&sample.bucket, &sample.catalog).await.unwrap();
     let piece = sample.catalog.pieces().nth(1).unwrap().1.stored.path.to_string();
     sample.bucket.delete(&piece).await.unwrap();
-    let head = Archive::of(&sample.bucket).read_catalog().await.unwrap().catalog.head().seq;
+    let head = unguarded::open(&sample.bucket).read_catalog().await.unwrap().catalog.head().seq;
     let why = mended(&sample.bucket, &Identities::default()).await.unwrap_err().to_string();
     assert!(why.contains(&piece) && why.contains("--repair --identity"), "{why}");
-    let after = Archive::of(&sample.bucket).read_catalog().await.unwrap().catalog;
+    let after = unguarded::open(&sample.bucket).read_catalog().await.unwrap().catalog;
     assert_eq!(after.head().seq, head.next(), "nothing but the new writer was recorded");
     let (catalog, index) = mended(&sample.bucket, &keys).await.unwrap();
     must_cover(&index, &before, &catalog);

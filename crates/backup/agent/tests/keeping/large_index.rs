@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use eyrie_archive::change::{Event, RevisionChanges};
 use eyrie_archive::progress::Reporter;
+use eyrie_archive::unguarded::catalog::{OpenOptions, Writer};
+use eyrie_archive::unguarded::index::{open_lookup, read_index, rebuild, store_sorted};
 use eyrie_capture::objects::tracker::ObjectTracker;
 use eyrie_capture::objects::{IndexReads, Mirror};
 use eyrie_catalog::limits::{INDEX_PART_LINES, INDEX_PIECES_MAX};
@@ -12,8 +14,6 @@ use eyrie_catalog::{Entry, Index, Line, RecordBody, ReferencedRange, Revision, S
 use eyrie_object_storage::crypto::{Identities, Recipients};
 use eyrie_object_storage::testing::faults::FaultInjector;
 use eyrie_test_support::assert_says;
-use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
-use eyrie_unguarded::archive::index::{open_lookup, read_index, rebuild, store_sorted};
 
 use super::packs::{logs_of, references_to};
 use crate::common::sample::{Sample, contents, hasty};

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use eyrie_archive::Archive;
 use eyrie_archive::progress::Reporter;
+use eyrie_archive::unguarded;
+use eyrie_archive::unguarded::catalog::{OpenOptions, Writer};
 use eyrie_capture::maintenance::verify::{self, CheckDepth};
 use eyrie_catalog::catalog::{FoundSegment, Remains, is_history_file};
 use eyrie_catalog::limits::{CHECKPOINT_EVERY, HISTORY_OPEN_MAX, MERGE_SPAN_MS};
@@ -20,8 +21,6 @@ use eyrie_catalog::{
 };
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::testing::faults::FaultInjector;
-use eyrie_unguarded::Unguarded;
-use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 
 use crate::common::open_without_keys;
 use crate::common::sample::contents;
@@ -76,7 +75,7 @@ async fn readers_of_an_old_archive_make_a_bounded_number_of_requests() {
     for seq in head.seq.0 - 700..head.seq.0 - 600 {
         archive.bucket.delete(names::record(Seq(seq)).as_str()).await.unwrap();
     }
-    assert_eq!(Archive::of(&archive.bucket).read_recent_catalog().await.unwrap().catalog.head(), head);
+    assert_eq!(unguarded::open(&archive.bucket).read_recent_catalog().await.unwrap().catalog.head(), head);
 }
 
 #[tokio::test]
@@ -87,13 +86,14 @@ async fn an_old_pin_costs_a_request_for_each_checkpoint_and_still_reveals_anothe
     archive.age_to(20).await;
 
     let (counted, calls) = FaultInjector::over(&archive.bucket);
-    let reading = Archive::of(&counted).expecting(Some(pin)).read_recent_catalog().await.unwrap();
+    let reading = unguarded::open(&counted).unguarded().expecting(Some(pin)).read_recent_catalog().await.unwrap();
     assert_eq!((reading.damage, reading.catalog.head()), (Vec::new(), archive.catalog.head()));
     let reads = calls.log().iter().filter(|call| call.action == Action::Read).count() as u64;
     assert!(reads < 2 * CHECKPOINT_EVERY + 50 && archive.catalog.head().seq.0 - pin.seq.0 > 4 * reads, "{reads}");
 
-    let damage =
-        async |pin| Archive::of(&archive.bucket).expecting(Some(pin)).read_recent_catalog().await.unwrap().damage;
+    let damage = async |pin| {
+        unguarded::open(&archive.bucket).unguarded().expecting(Some(pin)).read_recent_catalog().await.unwrap().damage
+    };
     let other = Link { sha256: Sha256::of(b"another history"), ..pin };
     assert_eq!(damage(other).await, [Damage::Rewritten { seq: pin.seq }]);
     for seq in [pin.seq.next(), archive.catalog.checkpoints()[4].0] {
@@ -112,7 +112,7 @@ async fn a_daily_verification_lists_old_records_and_a_complete_one_reads_them() 
     archive.age_to(days).await;
     let (counted, calls) = FaultInjector::over(&archive.bucket);
     let find_damage = async |check_depth| -> Vec<String> {
-        let report = verify::verify(&Archive::of(&counted), check_depth, &Reporter::none()).await.unwrap();
+        let report = verify::verify(&unguarded::open(&counted), check_depth, &Reporter::none()).await.unwrap();
         report.catalog.into_iter().map(|finding| finding.what).collect()
     };
 
@@ -160,7 +160,7 @@ async fn history_files_follow_damage_and_retention() {
     let found =
         Verified { full, up_to, depth, ok: false, files: 1, bytes: 1, damaged, unnamed, addendum: None, took_ms: 1 };
     writer.append(RecordBody::Verified(found)).await.unwrap();
-    let recent = Archive::of(bucket).read_recent_catalog().await.unwrap().whole().unwrap();
+    let recent = unguarded::open(bucket).read_recent_catalog().await.unwrap().whole().unwrap();
     assert_eq!((recent.runs(recent.current())[0].to, recent.spans()), (Revision(20), writer.catalog().spans()));
 
     reach_checkpoint(&mut writer).await;
@@ -355,7 +355,7 @@ async fn reach_checkpoint(writer: &mut Writer) {
 }
 
 async fn read(bucket: &Bucket) -> Reading {
-    Archive::of(bucket).read_catalog().await.unwrap()
+    unguarded::open(bucket).read_catalog().await.unwrap()
 }
 
 fn opened() -> Opened {

@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use eyrie_archive::Archive;
 use eyrie_archive::progress::Reporter;
+use eyrie_archive::unguarded;
+use eyrie_archive::unguarded::catalog::{OpenOptions, Writer};
+use eyrie_archive::unguarded::index::{read_index, store_sorted};
 use eyrie_capture::maintenance::expire::{self, Deleted, ExpiryResult};
 use eyrie_capture::maintenance::repair_from::{repair_from, repair_pack_contents};
 use eyrie_capture::maintenance::requests;
@@ -17,9 +19,6 @@ use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::mirror::mirror;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use eyrie_test_support::{assert_says, phrase};
-use eyrie_unguarded::Unguarded;
-use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
-use eyrie_unguarded::archive::index::{read_index, store_sorted};
 
 use super::replica::{copier, run};
 use crate::common::days::{LEN, add_day, add_pack, aged, assert_intact, days, read, short_policy, state};
@@ -379,7 +378,7 @@ async fn repair(damaged: &Bucket, other: &Bucket) -> u64 {
 }
 
 async fn check(bucket: &Bucket, check_depth: CheckDepth) -> Report {
-    verify(&Archive::of(bucket), check_depth, &Reporter::none()).await.unwrap()
+    verify(&unguarded::open(bucket), check_depth, &Reporter::none()).await.unwrap()
 }
 
 async fn packs_in_use(bucket: &Bucket) -> BTreeSet<String> {

@@ -3,6 +3,10 @@
 use std::time::Duration;
 
 use eyrie_archive::progress::Reporter;
+use eyrie_archive::unguarded::catalog::{OpenOptions, Writer};
+use eyrie_archive::unguarded::download;
+use eyrie_archive::unguarded::index::{read_index, rebuild, store_sorted};
+use eyrie_archive::unguarded::pack::PackWriter;
 use eyrie_capture::objects::tracker::{History, Known, ObjectTracker};
 use eyrie_capture::objects::{Mirror, repair};
 use eyrie_catalog::record::ObjectsMirrored;
@@ -13,10 +17,6 @@ use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use eyrie_test_support::says;
-use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
-use eyrie_unguarded::archive::download;
-use eyrie_unguarded::archive::index::{read_index, rebuild, store_sorted};
-use eyrie_unguarded::archive::pack::PackWriter;
 use prost::Message;
 
 use crate::common::sample::{Sample, contents, hasty};

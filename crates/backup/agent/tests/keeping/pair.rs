@@ -8,9 +8,12 @@
 
 use std::time::Duration;
 
-use eyrie_archive::Archive;
 use eyrie_archive::change::RevisionChanges;
 use eyrie_archive::progress::Reporter;
+use eyrie_archive::segment::Segment;
+use eyrie_archive::unguarded::catalog::{OpenOptions, Writer};
+use eyrie_archive::unguarded::index::read_index;
+use eyrie_archive::unguarded::{self, download, upload};
 use eyrie_capture::maintenance::expire::{Deleted, finish};
 use eyrie_capture::objects::milvus::apply;
 use eyrie_capture::objects::tracker::{History, Known, ObjectTracker, Recheck};
@@ -25,11 +28,6 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::testing::faults::FaultInjector;
 use eyrie_test_support::says;
-use eyrie_unguarded::Unguarded;
-use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
-use eyrie_unguarded::archive::index::read_index;
-use eyrie_unguarded::archive::segment::Segment;
-use eyrie_unguarded::archive::{download, upload};
 
 use super::fast_milvus::{Chance, Milvus};
 use crate::common::sample::{HOUR, hasty, now, stored_full};
@@ -420,7 +418,7 @@ impl World {
 
     /// Checks that every revision reported as recoverable has every object that the model requires.
     async fn check(&mut self) {
-        let catalog = Archive::of(&self.archive).read_catalog().await.unwrap().whole().unwrap();
+        let catalog = unguarded::open(&self.archive).read_catalog().await.unwrap().whole().unwrap();
         let index = read_index(&self.archive, &catalog).await.unwrap();
         assert_eq!(index.len() as u64, catalog.totals().objects, "what is counted is what is there");
         let stretches = catalog.spans().into_iter().flat_map(|spans| {

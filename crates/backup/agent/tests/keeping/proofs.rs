@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use eyrie_archive::unguarded::catalog::{OpenOptions, Writer};
+use eyrie_archive::unguarded::index::{read_index, store_sorted};
 use eyrie_capture::objects::Mirror;
 use eyrie_capture::objects::tracker::{History, Known, ObjectTracker};
 use eyrie_catalog::record::ObjectsMirrored;
@@ -9,8 +11,6 @@ use eyrie_catalog::{Entry, Index, Line, RecordBody, Revision};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::testing::faults::FaultInjector;
-use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
-use eyrie_unguarded::archive::index::{read_index, store_sorted};
 
 use super::packs::references_to;
 use crate::common::sample::{Sample, hasty};

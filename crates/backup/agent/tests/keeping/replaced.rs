@@ -1,12 +1,12 @@
 //! A backup that begins beside replaced segments copies them last, and no point in time waits for them.
 
 use eyrie_archive::change::{Event, RevisionChanges};
+use eyrie_archive::unguarded::catalog::{OpenOptions, Writer};
 use eyrie_capture::objects::Mirror;
 use eyrie_capture::objects::tracker::{History, Known, ObjectTracker};
 use eyrie_catalog::{Index, Revision, UnixMillis};
 use eyrie_milvus_formats::proto::SegmentInfo;
 use eyrie_object_storage::crypto::Recipients;
-use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 use prost::Message;
 
 use super::packs::{logs_of, references_to};

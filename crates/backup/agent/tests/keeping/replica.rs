@@ -1,6 +1,9 @@
 //! Replicas: valid after every call, independent of the origin's retention and damage, and never falsely complete.
 
-use eyrie_archive::{Archive, ErrorKind, Result};
+use eyrie_archive::unguarded::catalog::OpenOptions;
+use eyrie_archive::unguarded::index::read_index;
+use eyrie_archive::unguarded::{self, upload};
+use eyrie_archive::{ErrorKind, Result};
 use eyrie_capture::maintenance::repair_from::repair_from;
 use eyrie_capture::maintenance::replica::{Copier, CopyReport};
 use eyrie_capture::maintenance::requests;
@@ -12,10 +15,6 @@ use eyrie_catalog::{
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use eyrie_test_support::assert_says;
-use eyrie_unguarded::Unguarded;
-use eyrie_unguarded::archive::catalog::OpenOptions;
-use eyrie_unguarded::archive::index::read_index;
-use eyrie_unguarded::archive::upload;
 use futures::FutureExt;
 
 use crate::common::days::{add_day, assert_intact, check, days, read, short_policy, state};
@@ -40,7 +39,7 @@ async fn killed_at_any_call_the_replica_has_the_old_state_or_the_new_one() {
             faults.at(call, death);
             let _ = copy(&origin.bucket, &deadly).await;
 
-            if let Ok(reading) = Archive::of(&replica).read_catalog().await {
+            if let Ok(reading) = unguarded::open(&replica).read_catalog().await {
                 let spans = reading.catalog.spans();
                 let is_old = old.as_ref().map_or(reading.catalog.fulls().is_empty(), |old| *old == spans);
                 assert!(is_old || spans == origin.catalog.spans(), "{death:?} at call {call}: {spans:#?}");
@@ -280,11 +279,11 @@ async fn a_lost_record_of_the_replica_takes_back_only_its_round() {
     }
 
     replica.delete(names::record(Seq(old.head().seq.0 + 2)).as_str()).await.unwrap();
-    assert_eq!(Archive::of(&replica).read_catalog().await.unwrap().catalog.spans(), old.spans());
+    assert_eq!(unguarded::open(&replica).read_catalog().await.unwrap().catalog.spans(), old.spans());
     assert_eq!(copy(&origin.bucket, &replica).await.unwrap_err().kind, ErrorKind::CatalogDamaged);
 
     let options = OpenOptions { accept_damage: true, ..OpenOptions::default() };
-    run(&mut Copier::new(Archive::of(&origin.bucket), replica.clone(), options)).await;
+    run(&mut Copier::new(unguarded::open(&origin.bucket), replica.clone(), options)).await;
     assert_eq!(state(&read(&replica).await, 40), Completeness::Complete);
     assert_eq!(check(&replica).await.damaged_files, 0);
 }
@@ -339,7 +338,7 @@ pub(super) async fn expire_origin(sample: &mut Sample) {
 }
 
 pub(super) fn copier(origin: &Bucket, replica: &Bucket) -> Copier {
-    Copier::new(Archive::of(origin), replica.clone(), OpenOptions::default())
+    Copier::new(unguarded::open(origin), replica.clone(), OpenOptions::default())
 }
 
 async fn copy(origin: &Bucket, replica: &Bucket) -> Result<CopyReport> {

@@ -1,11 +1,11 @@
 //! The row log in a replica.
 
+use eyrie_archive::unguarded::upload;
 use eyrie_capture::maintenance::replica::CopyReport;
 use eyrie_catalog::record::{ChannelMark, RowFile, RowLogStart, RowMark, RowsCut, RowsMerged};
 use eyrie_catalog::rows::RowGap;
 use eyrie_catalog::{Catalog, RecordBody, Revision, Seq, TimelineId, UnixMillis, names};
 use eyrie_object_storage::crypto::Recipients;
-use eyrie_unguarded::archive::upload;
 
 use super::replica::{copier, expire_origin, run};
 use crate::common::days::{add_day, assert_intact, days, read, short_policy};

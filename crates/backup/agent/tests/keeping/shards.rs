@@ -1,16 +1,14 @@
 //! A verification in shards reads every file once, and records nothing unless all shards belong together.
 
-use eyrie_archive::Archive;
 use eyrie_archive::progress::Reporter;
+use eyrie_archive::unguarded;
 use eyrie_capture::maintenance::requests;
 use eyrie_capture::maintenance::verify::shards::{finish, verify_shard};
-use eyrie_catalog::Shard;
 use eyrie_catalog::record::Depth;
-use eyrie_catalog::{Revision, names};
+use eyrie_catalog::{Revision, Shard, names};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::testing::faults::FaultInjector;
 use eyrie_test_support::assert_says;
-use eyrie_unguarded::Unguarded;
 
 use super::pack_upkeep::flip;
 use crate::common::days::{add_day, aged, assert_intact};
@@ -27,7 +25,7 @@ async fn the_shards_read_each_file_once_and_the_final_step_none() {
 
     let (bucket, faults) = FaultInjector::over(&sample.bucket);
     run_shards(&bucket, &[1, 2, 3]).await;
-    let report = finish(&Archive::of(&bucket), 3, &Reporter::none()).await.unwrap();
+    let report = finish(&unguarded::open(&bucket), 3, &Reporter::none()).await.unwrap();
     let reads = faults.log().into_iter().filter(|call| call.action == Action::Read && is_data(&call.key));
     let mut read: Vec<String> = reads.map(|call| call.key).collect();
     read.sort();
@@ -49,7 +47,7 @@ async fn the_result_has_the_damage_of_all_shards_and_ends_at_the_oldest_state() 
     sample.cut(81, 85).await;
     sample.full(85).await;
     run_shards(&sample.bucket, &[2]).await;
-    let report = finish(&Archive::of(&sample.bucket), 3, &Reporter::none()).await.unwrap();
+    let report = finish(&unguarded::open(&sample.bucket), 3, &Reporter::none()).await.unwrap();
     assert_eq!(report.damaged_objects(), ["files/day-2", "d1"]);
     let (newest, earlier) = report.verdicts.split_last().unwrap();
     assert_eq!(newest.depth, Depth::Structure);
@@ -79,10 +77,10 @@ async fn results_that_are_missing_used_or_of_another_history_are_refused() {
 async fn run_shards(bucket: &Bucket, numbers: &[u32]) {
     for number in numbers {
         let shard = Shard { number: *number, count: 3 };
-        assert!(verify_shard(&Archive::of(bucket), shard, &Reporter::none()).await.unwrap().1);
+        assert!(verify_shard(&unguarded::open(bucket), shard, &Reporter::none()).await.unwrap().1);
     }
 }
 
 async fn refusal(bucket: &Bucket) -> String {
-    finish(&Archive::of(bucket), 3, &Reporter::none()).await.unwrap_err().to_string()
+    finish(&unguarded::open(bucket), 3, &Reporter::none()).await.unwrap_err().to_string()
 }

@@ -3,8 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use eyrie_archive::Archive;
 use eyrie_archive::progress::Reporter;
+use eyrie_archive::unguarded;
+use eyrie_archive::unguarded::catalog::{OpenOptions, Writer};
 use eyrie_capture::maintenance::expire::{SettledExpiry, expire};
 use eyrie_capture::maintenance::verify::Report;
 use eyrie_capture::maintenance::verify::slices::Pass;
@@ -12,8 +13,6 @@ use eyrie_catalog::record::Depth;
 use eyrie_catalog::{Policy, names};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::testing::faults::FaultInjector;
-use eyrie_unguarded::Unguarded;
-use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 
 use super::pack_upkeep::{calls_below, flip};
 use crate::common::days::{add_day, aged, days, short_policy};
@@ -68,7 +67,7 @@ async fn damage_is_reported_by_its_slice_until_it_is_recorded_and_stays_reported
     let folder = tempfile::tempdir().unwrap();
     let mut pass = pass_in(folder.path());
 
-    let lost = pass.read_slice(&Archive::of(&bucket), Duration::ZERO, &Reporter::none()).await.unwrap();
+    let lost = pass.read_slice(&unguarded::open(&bucket), Duration::ZERO, &Reporter::none()).await.unwrap();
     assert!(!lost.is_last && lost.report.is_some());
     let found = slice(&mut pass, &bucket).await.unwrap();
     assert_eq!(found.damaged_objects(), ["files/day-0"]);
@@ -129,12 +128,15 @@ async fn the_index_is_not_read_while_the_same_revisions_are_kept() {
     let policy = Policy { keep_last: 6, tail: eyrie_catalog::Period::hours(24 * 30), ..short_policy() };
     let settled = run_expiry(&bucket, &policy).await.unwrap();
     let (counted, faults) = FaultInjector::over(&bucket);
-    assert!(settled.still_holds(&Archive::of(&counted), &policy).await.unwrap());
+    assert!(settled.still_holds(&unguarded::open(&counted), &policy).await.unwrap());
     assert_eq!(calls_below(&faults, names::INDEX), 0);
 
-    assert!(!settled.still_holds(&Archive::of(&bucket), &short_policy()).await.unwrap());
+    assert!(!settled.still_holds(&unguarded::open(&bucket), &short_policy()).await.unwrap());
     run_expiry(&bucket, &short_policy()).await;
-    assert!(!settled.still_holds(&Archive::of(&bucket), &short_policy()).await.unwrap(), "fewer revisions are kept");
+    assert!(
+        !settled.still_holds(&unguarded::open(&bucket), &short_policy()).await.unwrap(),
+        "fewer revisions are kept"
+    );
 }
 
 fn pass_in(folder: &Path) -> Pass {
@@ -143,9 +145,9 @@ fn pass_in(folder: &Path) -> Pass {
 
 /// Reads and commits a slice of one file.
 async fn slice(pass: &mut Pass, bucket: &Bucket) -> Option<Report> {
-    let slice = pass.read_slice(&Archive::of(bucket), Duration::ZERO, &Reporter::none()).await.unwrap();
+    let slice = pass.read_slice(&unguarded::open(bucket), Duration::ZERO, &Reporter::none()).await.unwrap();
     assert_eq!(slice.failure, None);
-    pass.commit(&Archive::of(bucket), slice).await
+    pass.commit(&unguarded::open(bucket), slice).await
 }
 
 /// Reads the remaining slices, of which none may have a finding.

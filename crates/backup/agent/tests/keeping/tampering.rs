@@ -5,8 +5,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use eyrie_archive::Archive;
 use eyrie_archive::progress::Reporter;
+use eyrie_archive::unguarded;
+use eyrie_archive::unguarded::catalog::{OpenOptions, Writer};
 use eyrie_capture::maintenance::expire::Survey;
 use eyrie_capture::maintenance::requests;
 use eyrie_capture::maintenance::verify::{CheckDepth, Report, verify};
@@ -15,8 +16,6 @@ use eyrie_catalog::{Catalog, Link, MissingData, Policy, Revision, RevisionRange}
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use eyrie_test_support::{assert_says, phrase, says};
-use eyrie_unguarded::Unguarded;
-use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 use futures::FutureExt;
 
 use crate::common::sample::{Sample, contents, copy_of};
@@ -42,7 +41,7 @@ async fn look(bucket: &Bucket, check_depth: CheckDepth) -> Option<Report> {
 }
 
 async fn look_pinned(bucket: &Bucket, check_depth: CheckDepth, pin: Option<Link>) -> Option<Report> {
-    verify(&Archive::of(bucket).expecting(pin), check_depth, &Reporter::none()).await.ok()
+    verify(&unguarded::open(bucket).unguarded().expecting(pin), check_depth, &Reporter::none()).await.ok()
 }
 
 /// Whether the report mentions this file. An archive that can't be read at all counts as detected.
@@ -170,12 +169,15 @@ async fn an_older_state_of_the_bucket_is_noticed_by_the_pin() {
     let older = copy_of(&contents(&sample.bucket).await).await;
     sample.cut(41, 50).await;
     let pin = Some(sample.head());
-    let report = verify(&Archive::of(&older).expecting(pin), CheckDepth::Structure, &Reporter::none()).await.unwrap();
+    let report = verify(&unguarded::open(&older).unguarded().expecting(pin), CheckDepth::Structure, &Reporter::none())
+        .await
+        .unwrap();
     assert_says!(report.catalog[0].what, "catalog_was_set_back");
-    let refusal = Survey::read(&Archive::of(&older).expecting(pin), Policy::default()).await.unwrap_err();
+    let refusal =
+        Survey::read(&unguarded::open(&older).unguarded().expecting(pin), Policy::default()).await.unwrap_err();
     assert_eq!(refusal.kind, eyrie_archive::ErrorKind::CatalogDamaged);
     assert!(
-        verify(&Archive::of(&sample.bucket).expecting(pin), CheckDepth::Structure, &Reporter::none())
+        verify(&unguarded::open(&sample.bucket).unguarded().expecting(pin), CheckDepth::Structure, &Reporter::none())
             .await
             .unwrap()
             .is_well()
@@ -204,7 +206,7 @@ async fn what_damage_means_is_reported_and_listed() {
 
     let mut writer = Writer::join(bucket, &OpenOptions::default()).await.unwrap();
     requests::append_results(&mut writer, report.records()).await.unwrap();
-    let listed = Archive::of(bucket).read_catalog().await.unwrap().catalog;
+    let listed = unguarded::open(bucket).read_catalog().await.unwrap().catalog;
     let stretches = listed.spans().remove(0).stretches;
     // only the first full snapshot is left, and its object is missing
     let RevisionRange::Span(span) = &stretches[0] else { panic!("{stretches:#?}") };
@@ -290,7 +292,7 @@ async fn damage_is_reported_and_recorded_whichever_other_request_fails() {
         let reporter = Reporter::new(move |_| {
             tokio::task::unconstrained(writing.put(&name, record_bytes.clone())).now_or_never().unwrap().unwrap();
         });
-        let report = verify(&Archive::of(&faulty), CheckDepth::Data, &reporter).await;
+        let report = verify(&unguarded::open(&faulty), CheckDepth::Data, &reporter).await;
         if faults.calls() < call {
             break;
         }

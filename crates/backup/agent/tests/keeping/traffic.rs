@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use eyrie_archive::Archive;
 use eyrie_archive::config::{Config, When};
 use eyrie_archive::progress::Reporter;
+use eyrie_archive::unguarded;
 use eyrie_capture::maintenance::cost::monthly_costs;
 use eyrie_capture::maintenance::traffic::{MeasuredTraffic, TrafficMeter};
 use eyrie_capture::maintenance::verify::{self, CheckDepth};
@@ -14,7 +14,6 @@ use eyrie_catalog::{Index, Revision};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl, RateLimiter, Traffic};
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::testing::faults::FaultInjector;
-use eyrie_unguarded::Unguarded;
 use tokio::time::Instant;
 
 use super::packs::references_to;
@@ -80,13 +79,13 @@ async fn the_cost_of_a_month_has_the_requests_to_all_buckets_and_verification_on
         let day_ends_at = Instant::now() + Duration::from_secs(24 * 3600);
         let mut meter = TrafficMeter::begin(&config, Bucket::open(&config.archive).unwrap());
         calls.restart_count();
-        verify::verify(&Archive::of(&archive), CheckDepth::Data, &Reporter::none()).await.unwrap();
+        verify::verify(&unguarded::open(&archive), CheckDepth::Data, &Reporter::none()).await.unwrap();
         Bucket::open(&config.replicas[0].archive).unwrap().put("a", "12345").await.unwrap();
         tokio::time::advance(day_ends_at - Instant::now()).await;
         meter.store().await.unwrap();
         let made = calls.calls() as u64;
 
-        let measured = MeasuredTraffic::read(&Archive::of(&archive)).await.unwrap();
+        let measured = MeasuredTraffic::read(&unguarded::open(&archive)).await.unwrap();
         let costs = monthly_costs(&config, &sample.catalog, &measured);
         assert!(costs.iter().all(|cost| cost.is_measured), "{costs:?}");
         assert_eq!(costs[0].verification.unwrap().received_bytes, 30 * sample.catalog.stored_bytes());
@@ -107,6 +106,6 @@ async fn a_measurement_continues_after_a_restart_without_the_pause() {
         meter.store().await.unwrap();
         tokio::time::advance(Duration::from_secs(100)).await;
     }
-    let measured = MeasuredTraffic::read(&Archive::of(&archive)).await.unwrap();
+    let measured = MeasuredTraffic::read(&unguarded::open(&archive)).await.unwrap();
     assert_eq!((measured.measured_ms(), measured.scaled_to(60_000)["archive"].deletes), (2_000, 60));
 }

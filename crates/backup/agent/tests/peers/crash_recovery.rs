@@ -4,15 +4,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use eyrie_archive::unguarded::index::read_index;
 use eyrie_catalog::{PointInTime, RestoreRequest, Scope};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use eyrie_test_support::says;
-use eyrie_unguarded::archive::index::read_index;
 use futures::StreamExt;
 
-use crate::common;
-use crate::common::{Etcd, Segment, backup, must_be_recoverable, start_source, take};
+use crate::common::{self, Etcd, Segment, backup, must_be_recoverable, start_source, take};
 
 /// Parallel runs: each has its own archive, and waits between retries. They share one task, so the work of all others
 /// counts towards the time limit of a call to etcd. For the same reason, their connections have threads of their own.

@@ -7,15 +7,14 @@ mod slow_member;
 
 use std::time::Duration;
 
-use eyrie_archive::Archive;
+use eyrie_archive::unguarded::catalog::OpenOptions;
+use eyrie_archive::unguarded::index::read_index;
+use eyrie_archive::{Archive, unguarded};
 use eyrie_capture::tail::run::Until;
 use eyrie_catalog::record::GapCause;
 use eyrie_catalog::{Catalog, PointInTime, RestoreRequest, Scope};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_test_support::assert_says;
-use eyrie_unguarded::Unguarded;
-use eyrie_unguarded::archive::catalog::OpenOptions;
-use eyrie_unguarded::archive::index::read_index;
 use tokio::sync::oneshot;
 
 use crate::common::{Etcd, Segment, backup, must_be_recoverable, must_be_whole, start_tail, take, wait_for};
@@ -108,7 +107,7 @@ fn count_superseded(catalog: &Catalog) -> usize {
 
 async fn wait_for_superseded(archive: &Bucket, count: usize) {
     for _ in 0..600 {
-        let catalog = Archive::of(archive).read_catalog().await.unwrap().catalog;
+        let catalog = unguarded::open(archive).read_catalog().await.unwrap().catalog;
         if count_superseded(&catalog) >= count {
             return;
         }
@@ -164,7 +163,7 @@ async fn a_damaged_index_stops_neither_the_next_run_nor_the_running_one() {
     spoil_index(&archive).await;
     handle.rebuild_index().await;
     for tries in 0.. {
-        let catalog = Archive::of(&archive).read_catalog().await.unwrap().catalog;
+        let catalog = unguarded::open(&archive).read_catalog().await.unwrap().catalog;
         if read_index(&archive, &catalog).await.is_ok_and(|index| index.len() == objects) {
             break;
         }
@@ -176,7 +175,7 @@ async fn a_damaged_index_stops_neither_the_next_run_nor_the_running_one() {
 }
 
 async fn spoil_index(archive: &Bucket) {
-    let catalog = Archive::of(archive).read_catalog().await.unwrap().catalog;
+    let catalog = unguarded::open(archive).read_catalog().await.unwrap().catalog;
     let pieces: Vec<String> = catalog.pieces().map(|(_, piece)| piece.stored.path.to_string()).collect();
     assert!(!pieces.is_empty());
     for piece in pieces {
@@ -249,6 +248,6 @@ async fn read_wanted(_: &Etcd, segment: &Segment, milvus: &Bucket) -> Vec<String
     segment.write(&mut etcd).await;
     let archive = Bucket::memory();
     take(&backup(&etcd, Some(milvus), &archive).await).await.unwrap();
-    let index = eyrie_unguarded::archive::index::read_index(&archive, &must_be_whole(&archive).await).await.unwrap();
+    let index = eyrie_archive::unguarded::index::read_index(&archive, &must_be_whole(&archive).await).await.unwrap();
     index.entries().map(|entry| entry.source.as_str().to_owned()).collect()
 }

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use eyrie_archive::config::{Config, MilvusSection};
 use eyrie_archive::milvus_bucket::MilvusBucket;
+use eyrie_archive::unguarded::index::read_index;
 use eyrie_capture::snapshot::BackupJob;
 use eyrie_milvus_formats::local_storage::{DEFAULT_SUBFOLDER, MIGRATION_LOCK};
 use eyrie_milvus_formats::proto::{
@@ -17,7 +18,6 @@ use eyrie_restore::heal::{self, HealReport, HealRequest};
 use eyrie_restore::live::{self, BucketVerdict};
 use eyrie_restore::whole::{Changes, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, prepare};
 use eyrie_test_support::assert_says;
-use eyrie_unguarded::archive::index::read_index;
 use futures::TryStreamExt;
 use prost::Message;
 
@@ -287,7 +287,7 @@ async fn a_stray_file_does_not_replace_a_lost_one_of_a_release_whose_folders_are
     assert_ne!(take(&job).await.unwrap().holes, 0);
 
     let catalog = job.archive.read_catalog().await.unwrap().catalog;
-    let index = read_index(eyrie_unguarded::Unguarded::bucket(&job.archive), &catalog).await.unwrap();
+    let index = read_index(job.archive.unguarded().bucket(), &catalog).await.unwrap();
     assert!(index.entries().all(|entry| !entry.source.as_str().starts_with("copy/")));
 }
 
@@ -382,7 +382,7 @@ async fn a_stray_copy_of_a_lost_file_that_the_archive_has_is_not_archived() {
     take(&job).await.unwrap();
 
     let catalog = job.archive.read_catalog().await.unwrap().catalog;
-    let index = read_index(eyrie_unguarded::Unguarded::bucket(&job.archive), &catalog).await.unwrap();
+    let index = read_index(job.archive.unguarded().bucket(), &catalog).await.unwrap();
     assert_eq!(catalog.timelines().count(), 2);
     assert!(index.entries().all(|entry| !entry.source.as_str().starts_with("copy/")));
 }

@@ -8,9 +8,10 @@ use std::time::Duration;
 use eyrie_api::client::{Address, Client, Config as ClientConfig, Repeat, User};
 use eyrie_api::pb::auth_client::AuthClient;
 use eyrie_api::pb::{AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, PutRequest};
-use eyrie_archive::Archive;
 use eyrie_archive::config::{Config, SourceSection, TailSection};
 use eyrie_archive::progress::{Event, Reporter};
+use eyrie_archive::unguarded::catalog::OpenOptions;
+use eyrie_archive::{Archive, unguarded};
 use eyrie_capture::snapshot::BackupJob;
 use eyrie_capture::tail::resume;
 use eyrie_capture::tail::run::RunSummary;
@@ -20,8 +21,6 @@ use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl, SecretSource
 use eyrie_object_storage::progress;
 use eyrie_test_support::phrase;
 use eyrie_tls::{Tls, TlsFiles};
-use eyrie_unguarded::Unguarded;
-use eyrie_unguarded::archive::catalog::OpenOptions;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
@@ -97,10 +96,8 @@ impl Tail {
             })
         };
         let backup = BackupJob::open(config, reporter).await.unwrap();
-        let options = OpenOptions {
-            pin: Some(backup.config.pin(eyrie_unguarded::Unguarded::bucket(&backup.archive))),
-            ..OpenOptions::default()
-        };
+        let options =
+            OpenOptions { pin: Some(backup.config.pin(backup.archive.unguarded().bucket())), ..OpenOptions::default() };
         let (stop, stopped) = oneshot::channel::<()>();
         let ended = tokio::spawn(resume::follow(backup, options, Box::pin(async { drop(stopped.await) })));
         Self { stop, ended, heard, folder, archive: Bucket::open(&archive).unwrap() }
@@ -117,7 +114,7 @@ impl Tail {
 
     async fn until_archived(&self, revision: i64) {
         let reached = async || {
-            let reading = Archive::of(&self.archive).read_catalog().await;
+            let reading = unguarded::open(&self.archive).read_catalog().await;
             reading.is_ok_and(|reading| reading.catalog.current().tail_head.is_some_and(|head| head.0 >= revision))
         };
         self.until(&format!("revision {revision}"), reached).await;
@@ -131,7 +128,7 @@ impl Tail {
     async fn stop(self) -> Catalog {
         self.stop.send(()).unwrap();
         let done = tokio::time::timeout(PATIENCE, self.ended).await.expect("it ends").unwrap().unwrap();
-        let catalog = Archive::of(&self.archive).read_catalog().await.unwrap().whole().unwrap();
+        let catalog = unguarded::open(&self.archive).read_catalog().await.unwrap().whole().unwrap();
         assert_eq!(Some(done.revision), catalog.current().newest_revision().map(|revision| revision.0));
         catalog
     }

@@ -1,15 +1,14 @@
 //! For whom files are encrypted. Only a backup's configuration changes the recipients of an archive; a change of the
 //! writer does not.
 
-use eyrie_archive::Archive;
 use eyrie_archive::limits::STILL_HERE_EVERY;
+use eyrie_archive::unguarded::catalog::{OpenOptions, Writer};
+use eyrie_archive::{Archive, unguarded};
 use eyrie_capture::maintenance::keys::{self, KeyChange};
 use eyrie_catalog::record::{Opened, Source, WriterTookOver};
 use eyrie_catalog::{RecordBody, WriterId};
 use eyrie_object_storage::bucket::{Bucket, SecretSource};
 use eyrie_object_storage::crypto::{Identities, keygen, ring_file};
-use eyrie_unguarded::Unguarded;
-use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 
 use crate::common::sample::{contents, hasty, now};
 use crate::common::{self, Etcd, take};
@@ -65,7 +64,7 @@ async fn a_ring_opens_only_for_the_added_key_and_has_only_the_keys_that_it_names
     let bucket = Bucket::memory();
     backup(&bucket, &[first.as_str(), second.as_str()]).await;
 
-    let archive = Archive::of(&bucket).taking_over(true);
+    let archive = unguarded::open(&bucket).taking_over(true);
     let add = Identities::load(&sources[2..]).unwrap().to_recipients();
     let identities = Identities::load(&sources[..2]).unwrap();
     keys::change(&archive, &KeyChange { add, identities, ..KeyChange::default() }).await.unwrap();
@@ -91,7 +90,7 @@ async fn segments_that_are_merged_during_a_backup_stay_encrypted() {
     }
     take(&job).await.unwrap();
 
-    let catalog = Archive::of(&bucket).read_catalog().await.unwrap().catalog;
+    let catalog = unguarded::open(&bucket).read_catalog().await.unwrap().catalog;
     assert!(catalog.current().tail.values().any(|piece| piece.segment.followed_as.is_some()), "nothing was merged");
     for (name, content) in contents(&bucket).await {
         assert!(!name.starts_with("tail/") || content.starts_with(b"age-encryption.org/"), "{name} is not encrypted");

@@ -2,10 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use eyrie_archive::Archive;
 use eyrie_archive::change::{Event, RevisionChanges};
 use eyrie_archive::config::TailSection;
 use eyrie_archive::limits::IDLE_AGE_MS;
+use eyrie_archive::unguarded::catalog::OpenOptions;
+use eyrie_archive::{Archive, unguarded};
 use eyrie_basics::UnixMillis;
 use eyrie_capture::limits::FILES_AFTER_PAUSE;
 use eyrie_capture::maintenance::replica::Copier;
@@ -16,8 +17,6 @@ use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_object_storage::testing::faults::FaultInjector;
 use eyrie_state::{LeaseId, Revision};
-use eyrie_unguarded::Unguarded;
-use eyrie_unguarded::archive::catalog::OpenOptions;
 use tokio::task::JoinHandle;
 
 use crate::common::{Etcd, backup, must_be_whole, wait_for};
@@ -35,7 +34,7 @@ async fn a_segment_costs_one_put_while_changes_arrive() {
 
     // a replica has files; so has the archive after the next start
     let replica = Bucket::memory();
-    let mut copier = Copier::new(Archive::of(&archive), replica.clone(), OpenOptions::default());
+    let mut copier = Copier::new(unguarded::open(&archive), replica.clone(), OpenOptions::default());
     copier.copy(&Reporter::none()).await.unwrap();
     assert_eq!((count_inline(&must_be_whole(&replica).await), value_of_counter(&replica).await), (0, "9".into()));
 
@@ -170,7 +169,7 @@ fn count_inline(catalog: &Catalog) -> usize {
 }
 
 async fn value_of_counter(archive: &Bucket) -> String {
-    let catalog = Archive::of(archive).read_catalog().await.unwrap().whole().unwrap();
+    let catalog = unguarded::open(archive).read_catalog().await.unwrap().whole().unwrap();
     let latest = RestoreRequest { at: PointInTime::Latest, timeline: None, scope: Scope::MetadataOnly };
     let keys = crate::common::read_keys(archive, &catalog, latest).await;
     String::from_utf8_lossy(&keys.pairs[b"counter".as_slice()]).into_owned()

@@ -9,6 +9,7 @@ mod several;
 use std::path::Path;
 
 use eyrie_archive::progress::Event;
+use eyrie_archive::unguarded::catalog::OpenOptions;
 use eyrie_archive::{Error, ErrorKind, RequestedPoint};
 use eyrie_capture::tail::run::Until;
 use eyrie_catalog::{PointInTime, Revision, UnixMillis};
@@ -19,14 +20,10 @@ use eyrie_object_storage::progress::Reporter;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use eyrie_restore::whole::{Changes, Digester, MetadataTarget, ObjectMode, ObjectsTarget, Request, prepare};
 use eyrie_test_support::{assert_says, says};
-
-use eyrie_unguarded::archive::catalog::OpenOptions;
 use futures::{StreamExt, TryStreamExt};
 use tokio::sync::{oneshot, watch};
 
-use crate::common;
-use crate::common::{Etcd, backup, take, wait_for};
-use crate::common::{open_archive, open_without_keys};
+use crate::common::{self, Etcd, backup, open_archive, open_without_keys, take, wait_for};
 use crate::restore_requests::{
     cluster, contents, files_of, forge, live_keys, metadata_only, milvus_archive, note_of, restore, whole,
 };
@@ -139,7 +136,7 @@ async fn a_point_is_held_from_its_plan_until_the_command_releases_it() {
     prepare(&open_without_keys(&bucket), request.clone(), &Reporter::none()).await.unwrap();
     assert_eq!(contents(&bucket).await, before, "a dry run holds nothing");
 
-    let archive = eyrie_unguarded::Unguarded::holding_at_once(open_without_keys(&bucket));
+    let archive = eyrie_archive::unguarded::holding_at_once(open_without_keys(&bucket));
     let prepared = prepare(&archive, request, &Reporter::none()).await.unwrap();
     assert!(bucket.has_any(&format!("readers/1-{}-", prepared.plan().revision)).await.unwrap());
     prepared.check_point().await.unwrap();

@@ -1,13 +1,12 @@
 //! Archives in a store without conditional writes, such as the MinIO release in Milvus's own compose files: claims
 //! guarantee a single writer.
 
-use eyrie_archive::{Archive, ErrorKind};
+use eyrie_archive::unguarded::catalog::{OpenOptions, Writer};
+use eyrie_archive::{Archive, ErrorKind, unguarded};
 use eyrie_capture::maintenance::expire::Survey;
 use eyrie_catalog::Policy;
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
-use eyrie_unguarded::Unguarded;
-use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
 
 use crate::common::{self, Etcd, Segment, backup, must_be_recoverable, must_be_whole, start_tail, take, wait_for};
 
@@ -33,7 +32,7 @@ async fn a_milvus_is_taken_and_followed_there() {
     let last = etcd.put("a", "x").await;
     wait_for(&archive, last).await;
     // retention writes records alongside the tail
-    handle.expire(Survey::read(&Archive::of(&archive), Policy::default()).await.unwrap()).await.unwrap();
+    handle.expire(Survey::read(&unguarded::open(&archive), Policy::default()).await.unwrap()).await.unwrap();
     stop.await;
     must_be_whole(&archive).await;
 }
@@ -61,7 +60,7 @@ async fn of_many_that_take_over_at_once_one_continues() {
             Err(error) => panic!("{error}"),
         }
     }
-    let head = Archive::of(&archive).read_catalog().await.unwrap().catalog;
+    let head = unguarded::open(&archive).read_catalog().await.unwrap().catalog;
     let alive = open.iter().filter(|writer| writer.catalog().head() == head.head()).count();
     assert_eq!(alive, 1, "of {} writers that believed so", open.len());
     must_be_whole(&archive).await;

@@ -10,8 +10,8 @@ use eyrie_milvus_queues::{QueueConfig, kind_of_type};
 use eyrie_object_storage::bucket::{Secret, SecretSource};
 use yaml_serde::Mapping;
 
-use crate::archive::setup::find_queue_secret;
 use crate::config::{Config, MilvusSection};
+use crate::setup::find_queue_secret;
 use crate::{Archive, Error, ErrorKind, Result};
 
 /// Replaces `milvus.queue` by the queue that the backup has last read in its place, so that a restore does not undo a

@@ -7,7 +7,7 @@ use eyrie_milvus_formats::ids::{CollectionId, HybridTs};
 use eyrie_milvus_formats::wal::{Body, Request};
 use eyrie_milvus_queues::Message;
 
-use crate::archive::rows::{Part, RowCount, encode_message, millis_of};
+use crate::rows::{Part, RowCount, encode_message, millis_of};
 
 #[derive(Debug, Default)]
 pub(super) struct PartBuilder {

@@ -7,7 +7,7 @@ use eyrie_catalog::record::{ChannelMark, UnseenRows};
 use eyrie_milvus_formats::ids::SegmentId;
 use eyrie_milvus_formats::wal::{FlushedRows, Rows};
 
-use crate::archive::rows::millis_of;
+use crate::rows::millis_of;
 
 /// The inserts that this process has read.
 #[derive(Debug)]

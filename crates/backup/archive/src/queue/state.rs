@@ -20,8 +20,8 @@ use super::claims::Claims;
 use super::identity::MessageTime;
 use super::part::PartBuilder;
 use super::seen_rows::SeenRows;
-use crate::archive::rows::{Part, millis_of};
 use crate::limits::{MILVUS_CLOCK_LEAD_MAX_MS, ROWS_RECENT_MESSAGES, ROWS_ROUNDS_MAX};
+use crate::rows::{Part, millis_of};
 
 /// A row log that is being written.
 #[derive(Debug)]

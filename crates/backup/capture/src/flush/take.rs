@@ -4,9 +4,9 @@ use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::Result;
-use eyrie_archive::archive::catalog::OpenOptions;
 use eyrie_archive::config::{Config, invalid};
 use eyrie_archive::progress::Reporter;
+use eyrie_archive::unguarded::catalog::OpenOptions;
 use eyrie_archive::wording::plural;
 use eyrie_catalog::{Completeness, Revision, TimelineId, Verdict};
 use futures::future::{BoxFuture, join_all};

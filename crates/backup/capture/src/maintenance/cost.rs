@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eyrie_archive::archive::running_backup::is_backup_running;
 use eyrie_archive::config::{AgentSection, ArchiveVolume, Config, QueueConfig, Volume, verification_reads_per_month};
+use eyrie_archive::running_backup::is_backup_running;
 use eyrie_catalog::Catalog;
 use eyrie_catalog::record::Stored;
 use eyrie_object_storage::bucket::Traffic;

@@ -1,9 +1,9 @@
 //! Deletes a point in time or a timeline on request, directly or through the running backup.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::archive::readers::with_readers;
 use eyrie_archive::progress::Reporter;
-use eyrie_archive::{Archive, Result, Unguarded};
+use eyrie_archive::readers::with_readers;
+use eyrie_archive::{Archive, Result};
 use eyrie_basics::UnixMillis;
 use eyrie_catalog::retention::{ForgetPlan, plan_forget};
 use eyrie_catalog::{Catalog, RecordBody, Revision, TimelineId};
@@ -22,7 +22,11 @@ pub async fn prepare(
     timeline: TimelineId,
     revision: Option<Revision>,
 ) -> Result<ForgetPlan> {
-    Ok(plan_forget(&*with_readers(archive.bucket(), catalog, UnixMillis::now()).await?, timeline, revision)?)
+    Ok(plan_forget(
+        &*with_readers(archive.unguarded().bucket(), catalog, UnixMillis::now()).await?,
+        timeline,
+        revision,
+    )?)
 }
 
 /// Records the plan, and deletes its files. Returns `None` if a running backup has recorded it, and deletes them later.

@@ -2,7 +2,7 @@
 //! and compares it with the catalog.
 
 use eyrie_archive::Result;
-use eyrie_archive::archive::index::{of_index, open_lookup, read_index, read_lines, rebuild};
+use eyrie_archive::unguarded::index::{of_index, open_lookup, read_index, read_lines, rebuild};
 use eyrie_catalog::record::Stored;
 use eyrie_catalog::{Catalog, Index, Line, Seq, SourcePath};
 use eyrie_object_storage::bucket::Bucket;

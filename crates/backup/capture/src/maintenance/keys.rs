@@ -8,11 +8,11 @@
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
-use eyrie_archive::archive::catalog::{Writer, is_guest};
-use eyrie_archive::archive::key_rings;
-use eyrie_archive::archive::running_backup::is_backup_running;
 use eyrie_archive::progress::Reporter;
-use eyrie_archive::{Archive, Error, ErrorKind, Result, Unguarded};
+use eyrie_archive::running_backup::is_backup_running;
+use eyrie_archive::unguarded::catalog::{Writer, is_guest};
+use eyrie_archive::unguarded::key_rings;
+use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_catalog::keys::{KeyPlan, KeyRequest, KeyRing, KeyState, KeysChanged};
 use eyrie_catalog::{Catalog, RecordBody};
 use eyrie_object_storage::bucket::Bucket;
@@ -40,7 +40,7 @@ pub struct KeyChange {
 /// [`ErrorKind::Request`] if it is refused. After any other error, every key still reads what it read before.
 #[boxed]
 pub async fn change(archive: &Archive, change: &KeyChange) -> Result<KeyPlan> {
-    let bucket = archive.bucket();
+    let bucket = archive.unguarded().bucket();
     let catalog = archive.read_catalog().await?.whole_but_checkpoints()?;
     let mut keys = key_rings::read_state(bucket, &catalog).await?;
     let rings: Vec<Bytes> = keys.rings.iter().filter_map(|ring| ring_file(&ring.content)).collect();
@@ -77,7 +77,7 @@ pub async fn change(archive: &Archive, change: &KeyChange) -> Result<KeyPlan> {
 /// The archive can't be read or written.
 #[boxed]
 pub async fn repair(archive: &Archive) -> Result<()> {
-    key_rings::store(archive.bucket(), archive.read_catalog().await?.catalog.key_state()).await
+    key_rings::store(archive.unguarded().bucket(), archive.read_catalog().await?.catalog.key_state()).await
 }
 
 /// Gives the catalog and the folder `keys/` what only the other has, after a killed command or a loss.

@@ -6,9 +6,8 @@
 //! It needs no catalog and writes no record, so it works beside any writer, and also if the archive is damaged.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::archive::modified_at;
 use eyrie_archive::wording::plural;
-use eyrie_archive::{Archive, Error, ErrorKind, Result, Unguarded};
+use eyrie_archive::{Archive, Error, ErrorKind, Result, modified_at};
 use eyrie_catalog::limits::RECORD_BYTES_MAX;
 use eyrie_catalog::retention::LockPass;
 use eyrie_catalog::{UnixMillis, names};
@@ -50,7 +49,7 @@ pub struct ExtendedLocks {
 /// The bucket failed.
 #[boxed]
 pub async fn read_last_pass(archive: &Archive, lock: ObjectLock) -> Result<Option<LockPass>> {
-    let bucket = archive.bucket();
+    let bucket = archive.unguarded().bucket();
     let file = match bucket.read_updated(LAST_PASS, RECORD_BYTES_MAX as u64).await {
         Err(error) if error.kind == storage::ErrorKind::Damaged => return Ok(None),
         file => file?.unwrap_or_default(),
@@ -65,7 +64,7 @@ pub async fn read_last_pass(archive: &Archive, lock: ObjectLock) -> Result<Optio
 #[boxed]
 pub async fn extend_if_due(archive: &Archive, lock: Option<ObjectLock>, reporter: &Reporter) -> Result<()> {
     let Some(lock) = lock else { return Ok(()) };
-    let bucket = archive.bucket();
+    let bucket = archive.unguarded().bucket();
     if read_last_pass(archive, lock).await?.is_none_or(|last| begin_pass(bucket, lock).is_due(&last)) {
         extend(archive, lock, reporter).await?;
     }
@@ -78,7 +77,7 @@ pub async fn extend_if_due(archive: &Archive, lock: Option<ObjectLock>, reporter
 /// A file could not be locked. The next pass then tries the same files again.
 #[boxed]
 pub async fn extend(archive: &Archive, lock: ObjectLock, reporter: &Reporter) -> Result<ExtendedLocks> {
-    let (bucket, last) = (archive.bucket(), read_last_pass(archive, lock).await?);
+    let (bucket, last) = (archive.unguarded().bucket(), read_last_pass(archive, lock).await?);
     let pass = begin_pass(bucket, lock);
 
     let mut files = 0;

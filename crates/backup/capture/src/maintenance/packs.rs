@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use eyrie_archive::Result;
-use eyrie_archive::archive::pack::decode_contents;
+use eyrie_archive::unguarded::pack::decode_contents;
 use eyrie_catalog::names::{self, PackId};
 use eyrie_catalog::record::Stored;
 use eyrie_catalog::{Entry, FileHash};

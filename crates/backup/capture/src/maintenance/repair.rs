@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::archive::catalog;
-use eyrie_archive::archive::index::{read_index, rebuild};
 use eyrie_archive::progress::{Event, Reporter};
-use eyrie_archive::{Archive, Error, ErrorKind, Result, Unguarded};
+use eyrie_archive::unguarded::catalog;
+use eyrie_archive::unguarded::index::{read_index, rebuild};
+use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_catalog::{RecordBody, Seq, names};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_text::{advice, command};
@@ -32,11 +32,11 @@ const RECORD_POLL: Duration = Duration::from_millis(250);
 /// The catalog can't be read, or the record can't be written.
 #[boxed(?Send)]
 pub async fn first_record(archive: &Archive, recipients: Vec<String>) -> Result<bool> {
-    if catalog::read_record(archive.bucket(), Seq::FIRST).await?.is_some() {
+    if catalog::read_record(archive.unguarded().bucket(), Seq::FIRST).await?.is_some() {
         return Ok(false);
     }
     let draft = archive.read_catalog().await?.catalog.draft_replacement_of_first(recipients)?;
-    archive.bucket().put(draft.name().as_str(), draft.bytes().to_vec()).await?;
+    archive.unguarded().bucket().put(draft.name().as_str(), draft.bytes().to_vec()).await?;
     Ok(true)
 }
 
@@ -46,7 +46,7 @@ pub async fn first_record(archive: &Archive, recipients: Vec<String>) -> Result<
 /// The index can't be rebuilt or recorded.
 #[boxed(?Send)]
 pub async fn index(archive: &Archive, from: Option<&Bucket>, reporter: &Reporter) -> Result<()> {
-    let bucket = archive.bucket();
+    let bucket = archive.unguarded().bucket();
     for _ in 0..REBUILDS_MAX {
         let catalog = archive.read_catalog().await?.catalog;
         let reading = rebuild::read(bucket, &catalog, from, &archive.identities).await?;
@@ -123,7 +123,7 @@ async fn await_repairs(archive: &Archive, from: &Bucket, mut seen: Seq, damaged:
 
     let mut progressed_at = Instant::now();
     while !pending.is_empty() && progressed_at.elapsed() < REPAIR_LIMIT {
-        let Some(record) = catalog::read_record(archive.bucket(), seen.next()).await? else {
+        let Some(record) = catalog::read_record(archive.unguarded().bucket(), seen.next()).await? else {
             tokio::time::sleep(RECORD_POLL).await;
             continue;
         };
@@ -143,7 +143,7 @@ async fn await_repairs(archive: &Archive, from: &Bucket, mut seen: Seq, damaged:
 
 /// The objects whose recorded content Milvus's bucket does not have.
 async fn without_content(archive: &Archive, from: &Bucket, objects: &[String]) -> Result<Vec<String>> {
-    let index = read_index(archive.bucket(), &archive.read_catalog().await?.catalog).await?;
+    let index = read_index(archive.unguarded().bucket(), &archive.read_catalog().await?.catalog).await?;
     let checks = objects.iter().map(async |object| {
         let Some(entry) = index.get(object) else { return Ok(Some(object.clone())) };
         let hashed = if_found(from.file_hash(object, entry.hash.kind()).await)?;

@@ -6,14 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::archive::index::read_index;
-use eyrie_archive::{Archive, ErrorKind, Result, Unguarded};
+use eyrie_archive::unguarded::index::read_index;
+use eyrie_archive::{Archive, ErrorKind, Result, unguarded};
 use eyrie_catalog::limits::REPAIRED_NAMED_MAX;
-use eyrie_catalog::names::PackId;
+use eyrie_catalog::names::{self, PackId};
 use eyrie_catalog::packs::pack_of;
 use eyrie_catalog::record::Stored;
 use eyrie_catalog::replica::{CopyCollector, FileCopy, ObjectCopies};
-use eyrie_catalog::{Catalog, Entry, FileHash, Index, StoredPath, names};
+use eyrie_catalog::{Catalog, Entry, FileHash, Index, StoredPath};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::PagedSet;
 
@@ -29,7 +29,7 @@ use crate::objects::recording::store_repairs;
 /// Either archive failed. Files that were copied before stay repaired.
 #[boxed(?Send)]
 pub async fn repair_from(archive: &Archive, other: &Bucket, report: &Report) -> Result<u64> {
-    let bucket = archive.bucket();
+    let bucket = archive.unguarded().bucket();
     let own = archive.read_catalog().await?.catalog;
     let known = own.damaged().map(|(path, _)| path.clone());
     let paths: PagedSet<StoredPath> = known.chain(report.damaged_paths()).collect();
@@ -37,7 +37,7 @@ pub async fn repair_from(archive: &Archive, other: &Bucket, report: &Report) -> 
         return Ok(0);
     }
 
-    let theirs = Archive::without_pin(other.clone(), &archive.identities).read_catalog().await?.catalog;
+    let theirs = unguarded::open_with_keys(other.clone(), &archive.identities).read_catalog().await?.catalog;
     let equal: BTreeMap<FileHash, &StoredPath> = theirs.metadata_files().map(|file| (file.hash, &file.path)).collect();
     let files = own.metadata_files().filter(|file| paths.contains(&file.path)).map(|file| {
         // a file that the other catalog no longer names may still exist
@@ -71,7 +71,7 @@ pub async fn repair_pack_contents(archive: &Archive, report: &Report) -> Result<
     if report.damaged_packs().is_empty() {
         return Ok(0);
     }
-    let bucket = archive.bucket();
+    let bucket = archive.unguarded().bucket();
     let index = readable_index(bucket, &archive.read_catalog().await?.catalog).await?;
     let packs = report.damaged_packs().iter().map(|pack| names::pack(*pack)).collect();
     let objects = compute(move || plan_objects(&index, &Index::new(), &packs)).await?;
@@ -118,7 +118,7 @@ async fn readable_index(bucket: &Bucket, catalog: &Catalog) -> Result<Index> {
 async fn record(archive: &Archive, catalog: &Catalog, repaired: &[StoredPath]) -> Result<()> {
     let mut records = Vec::new();
     for paths in repaired.chunks(REPAIRED_NAMED_MAX) {
-        records.push(store_repairs(archive.bucket(), catalog, &[], paths.to_vec()).await?);
+        records.push(store_repairs(archive.unguarded().bucket(), catalog, &[], paths.to_vec()).await?);
     }
     if records.is_empty() { Ok(()) } else { requests::record(archive, records).await }
 }

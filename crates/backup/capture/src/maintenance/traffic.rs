@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use eyrie_archive::config::Config;
-use eyrie_archive::{Archive, Result, Unguarded};
+use eyrie_archive::{Archive, Result, unguarded};
 use eyrie_basics::{Backoff, UnixMillis};
 use eyrie_catalog::limits::TRAFFIC_PERIOD_MS;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, Traffic};
@@ -56,7 +56,7 @@ impl MeasuredTraffic {
     /// # Errors
     /// The bucket failed.
     pub async fn read(archive: &Archive) -> Result<Self> {
-        let file = archive.bucket().read_updated(FILE, FILE_BYTES_MAX).await?;
+        let file = archive.unguarded().bucket().read_updated(FILE, FILE_BYTES_MAX).await?;
         Ok(file.and_then(|file| serde_json::from_slice(&file).ok()).unwrap_or_default())
     }
 
@@ -109,7 +109,7 @@ impl TrafficMeter {
             added.push((name.clone(), stored.combined(before, u64::saturating_sub)));
         }
 
-        let mut measured = MeasuredTraffic::read(&Archive::of(&self.archive)).await?;
+        let mut measured = MeasuredTraffic::read(&unguarded::open(&self.archive)).await?;
         if measured.current.ms >= TRAFFIC_PERIOD_MS {
             measured.before = std::mem::take(&mut measured.current);
         }

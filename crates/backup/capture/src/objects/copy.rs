@@ -4,12 +4,12 @@
 //! name if that is free; every other copy gets a name of its own.
 
 use bytes::Bytes;
-use eyrie_archive::archive::cut_files::examine_in_bucket;
-use eyrie_archive::archive::download::{self, Check};
-use eyrie_archive::archive::{blocks, upload};
+use eyrie_archive::content::{self, Check};
+use eyrie_archive::cut_files::examine_in_bucket;
 use eyrie_archive::limits::{DOCUMENT_BYTES_MAX, SMALL_OBJECT_LEN_MAX};
 use eyrie_archive::milvus_bucket::proofs::prove;
-use eyrie_archive::{Error, ErrorKind};
+use eyrie_archive::unguarded::{download, upload};
+use eyrie_archive::{Error, ErrorKind, blocks};
 use eyrie_catalog::names::{self, Encoding, Nonce, PackId, Packed, Version};
 use eyrie_catalog::record::Stored;
 use eyrie_catalog::{Entry, FileHash, HashKind, LivedMillis, SourcePath, StoredPath, choose_hash_kind};
@@ -104,7 +104,7 @@ impl Copier {
         let is_document = *what == What::Document;
         let limit = if is_document { DOCUMENT_BYTES_MAX } else { SMALL_OBJECT_LEN_MAX };
         if reading.len <= limit {
-            let bytes = download::joined(reading.bytes).await.map_err(|error| self.classify(path, error))?;
+            let bytes = content::joined(reading.bytes).await.map_err(|error| self.classify(path, error))?;
             let is_cut = is_examined && accept(FileEnd::examine(path, found_len, &bytes, &bytes))?;
             let document = is_document.then(|| bytes.clone());
             if archived.is_some_and(|hash| hash.matches(&bytes)) {
@@ -181,7 +181,7 @@ impl Copier {
         }
         // The source may have changed since it was hashed. The stream then fails before the file is replaced.
         let check = Check::of(content.hash);
-        let bytes = download::verified(Box::pin(reading.bytes.map_err(Error::from)), path.to_owned(), check);
+        let bytes = content::verified(Box::pin(reading.bytes.map_err(Error::from)), path.to_owned(), check);
         let hash = blocks::choose_hash(kind, content.len);
         let written = match self.to.write_hashed(damaged.as_str(), bytes, Some(content.len), hash).await {
             Err(Error { kind: ErrorKind::Storage(kind), .. }) if kind.is_refusal() => {
@@ -230,7 +230,7 @@ impl Copier {
         let plain = futures::stream::iter([Ok::<_, Error>(bytes)]);
         let sealed = seal(plain, &self.seal_to, Compress::IfItPays, None).await.map_err(of_upload)?;
         let path = names::object_file(&source, None, version, sealed.encoding).map_err(invalid_name)?;
-        let file = download::joined(sealed.bytes).await.map_err(of_upload)?;
+        let file = content::joined(sealed.bytes).await.map_err(of_upload)?;
         let stored = Stored { path, len: file.len() as u64, hash: kind.of(&file), locked_until_ms: None };
         Ok((describe(source, kind, content, stored), file))
     }

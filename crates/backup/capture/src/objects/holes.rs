@@ -1,6 +1,6 @@
 //! Keeps the catalog's ranges of missing objects equal to what the tracker knows, and explains new ones.
 
-use eyrie_archive::archive::catalog::Writer;
+use eyrie_archive::unguarded::catalog::Writer;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_catalog::record::{HoleCause, HoleFound, HoleHealed};
 use eyrie_catalog::{Catalog, MissingData, RecordBody, Seq};

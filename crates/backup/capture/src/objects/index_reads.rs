@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use eyrie_archive::archive::index::{Lookup, open_lookup, read_index};
 use eyrie_archive::change::RevisionChanges;
+use eyrie_archive::unguarded::index::{Lookup, open_lookup, read_index};
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_catalog::{Catalog, Index, Line, Revision, SourcePath};
 use eyrie_milvus_formats::References;

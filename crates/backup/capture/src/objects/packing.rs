@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use eyrie_archive::Result;
-use eyrie_archive::archive::pack::PackWriter;
+use eyrie_archive::unguarded::pack::PackWriter;
 use eyrie_catalog::Entry;
 use eyrie_catalog::names::PackId;
 use tokio::time::Instant;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::Result;
-use eyrie_archive::archive::catalog::Writer;
-use eyrie_archive::archive::upload;
+use eyrie_archive::unguarded::catalog::Writer;
+use eyrie_archive::unguarded::upload;
 use eyrie_basics::UnixMillis;
 use eyrie_catalog::index::encode_piece;
 use eyrie_catalog::limits::REPAIRED_NAMED_MAX;

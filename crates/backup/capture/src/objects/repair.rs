@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::Result;
-use eyrie_archive::archive::catalog::Writer;
-use eyrie_archive::archive::index::read_index;
+use eyrie_archive::unguarded::catalog::Writer;
+use eyrie_archive::unguarded::index::read_index;
 use eyrie_basics::UnixMillis;
 use eyrie_catalog::limits::REPAIRED_NAMED_MAX;
 use eyrie_catalog::{Entry, Line, StoredPath};

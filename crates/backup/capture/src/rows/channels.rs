@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-use eyrie_archive::archive::rows::{last_of, millis_of};
 use eyrie_archive::queue::{LogState, MessageTime, Probe, begin_channel, check_first};
+use eyrie_archive::rows::{last_of, millis_of};
 use eyrie_basics::UnixMillis;
 use eyrie_catalog::record::{ChannelMark, RowLogStart, RowMark};
 use eyrie_catalog::{Catalog, Timeline};

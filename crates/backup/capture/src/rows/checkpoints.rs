@@ -2,8 +2,8 @@
 
 use std::cmp::Ordering;
 
-use eyrie_archive::archive::rows::millis_of;
 use eyrie_archive::queue::last_read_ms;
+use eyrie_archive::rows::millis_of;
 use eyrie_catalog::UnixMillis;
 use eyrie_catalog::record::ChannelMark;
 use eyrie_milvus_formats::QueueKind;

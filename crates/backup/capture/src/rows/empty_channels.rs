@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use eyrie_archive::archive::rows::{last_of, millis_of};
+use eyrie_archive::rows::{last_of, millis_of};
 use eyrie_catalog::UnixMillis;
 use eyrie_catalog::record::ChannelMark;
 use eyrie_milvus_formats::QueueKind;

@@ -21,9 +21,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use eyrie_archive::archive::rows::{self, millis_of};
 use eyrie_archive::queue::{Followed, LogState, Round};
+use eyrie_archive::rows::{self, millis_of};
 use eyrie_archive::source::Source;
+use eyrie_archive::unguarded::row_files;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_catalog::record::{ChannelMark, RowMark, RowStop, RowsCut, RowsStopped};
 use eyrie_catalog::{Catalog, RecordBody, Revision, TimelineId, UnixMillis};
@@ -391,7 +392,9 @@ impl Follower {
         let Some(log) = &mut self.log else { return Ok(()) };
         let began = Instant::now();
         let file = match log.cut() {
-            Some(part) => Some(rows::write(self.backup.bucket(), &self.backup.seal_to, self.timeline, part).await?),
+            Some(part) => {
+                Some(row_files::write(self.backup.bucket(), &self.backup.seal_to, self.timeline, part).await?)
+            }
             None => None,
         };
         let cut = RowsCut { log: log.start.clone(), file, mark: log.mark.clone() };

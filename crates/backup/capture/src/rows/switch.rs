@@ -3,9 +3,9 @@
 //! A channel rests at the announcement until the new queue has a later message. That message shows where the old queue
 //! ends, also if Milvus has switched back since.
 
-use eyrie_archive::archive::rows::millis_of;
 use eyrie_archive::limits::ROWS_BATCH_LEN;
 use eyrie_archive::queue::{Probe, check_first};
+use eyrie_archive::rows::millis_of;
 use eyrie_archive::{Error, ErrorKind};
 use eyrie_catalog::record::{ChannelMark, SwitchedQueue};
 use eyrie_milvus_formats::QueueKind;

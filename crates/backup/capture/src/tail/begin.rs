@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime};
 
-use eyrie_archive::archive::catalog::{OpenOptions, Writer};
-use eyrie_archive::archive::index::rebuild;
-use eyrie_archive::archive::traces;
 use eyrie_archive::limits::RESTORED_REVISION_JUMP;
 use eyrie_archive::milvus_bucket::MilvusBucket;
 use eyrie_archive::receipt::RestoreReceipt;
-use eyrie_archive::{Archive, Error, ErrorKind, Result, Unguarded};
+use eyrie_archive::unguarded::catalog::{OpenOptions, Writer};
+use eyrie_archive::unguarded::index::rebuild;
+use eyrie_archive::{Archive, Error, ErrorKind, Result, traces, unguarded};
 use eyrie_catalog::limits::INDEX_PART_LINES;
 use eyrie_catalog::record::{HoleCause, HoleFound, Opened, Source};
 use eyrie_catalog::{Catalog, RecordBody, Revision, Timeline, UnixMillis};
@@ -40,7 +39,7 @@ use crate::watch::ResumePoint;
 
 impl<'a> Run<'a> {
     pub(super) async fn begin(backup: &'a BackupJob, until: Until, options: &OpenOptions) -> Result<Self> {
-        match Archive::of_writer(backup.bucket(), options).read_recent_catalog().await {
+        match unguarded::open_for_writer(backup.bucket(), options).read_recent_catalog().await {
             Ok(reading) => {
                 check_encryption(backup, &reading.catalog)?;
                 keys::check_recipients(backup.bucket(), &reading.catalog, &backup.seal_to, &backup.reporter).await?;

@@ -5,9 +5,9 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::archive::index::rebuild::Rebuilt;
-use eyrie_archive::archive::readers::with_readers;
 use eyrie_archive::progress::Reporter;
+use eyrie_archive::readers::with_readers;
+use eyrie_archive::unguarded::index::rebuild::Rebuilt;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_basics::UnixMillis;
 use eyrie_catalog::catalog::PendingDeletion;

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use eyrie_archive::Result;
-use eyrie_archive::archive::upload::{self, Packed};
+use eyrie_archive::unguarded::upload::{self, Packed};
 use eyrie_catalog::names::Encoding;
 use eyrie_catalog::record::{Inline, Segment, TailStored};
 use eyrie_catalog::{Catalog, Revision, StoredPath, TimelineId};

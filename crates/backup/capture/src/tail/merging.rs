@@ -9,9 +9,9 @@
 
 use std::time::{Duration, Instant};
 
-use eyrie_archive::archive::index::rebuild::{self, Rebuilt};
-use eyrie_archive::archive::segment::Segment;
 use eyrie_archive::change::RevisionChanges;
+use eyrie_archive::segment::Segment;
+use eyrie_archive::unguarded::index::rebuild::{self, Rebuilt};
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_catalog::limits::MERGE_SPAN_MS;
 use eyrie_catalog::record::{Segment as SegmentRecord, TailMerged};

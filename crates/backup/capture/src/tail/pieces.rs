@@ -3,9 +3,9 @@
 
 use std::time::Instant;
 
-use eyrie_archive::archive::segment::Segment;
-use eyrie_archive::archive::upload::{self, Packed};
 use eyrie_archive::progress::Event;
+use eyrie_archive::segment::Segment;
+use eyrie_archive::unguarded::upload::{self, Packed};
 use eyrie_archive::without_milvus::WithoutMilvus;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_catalog::record::{CollectionPeak, MilvusSummary, Segment as SegmentRecord, TailCut};

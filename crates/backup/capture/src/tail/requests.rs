@@ -5,8 +5,8 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use eyrie_archive::archive::running_backup::is_renewal;
-use eyrie_archive::{Archive, Result, Unguarded};
+use eyrie_archive::running_backup::is_renewal;
+use eyrie_archive::{Archive, Result};
 use eyrie_catalog::WriterId;
 use eyrie_object_storage::bucket::Bucket;
 use serde_json::Value;
@@ -65,7 +65,7 @@ async fn poll(archive: Archive, writer: WriterId, tail: TailHandle) {
     let mut responses = JoinSet::new();
     loop {
         tokio::time::sleep(REQUESTS_POLL_EVERY).await;
-        let Ok(listed) = files::list(archive.bucket()).await else { continue };
+        let Ok(listed) = files::list(archive.unguarded().bucket()).await else { continue };
         while responses.try_join_next().is_some() {}
 
         for file in listed {
@@ -76,17 +76,18 @@ async fn poll(archive: Archive, writer: WriterId, tail: TailHandle) {
             if is_renewal(&file) {
                 tail.renew_row_mark().await;
                 // if that fails, it is removed as abandoned
-                let _ = archive.bucket().delete(&file).await;
+                let _ = archive.unguarded().bucket().delete(&file).await;
             } else if files::is_request_to(&writer, &file) {
                 let (archive, tail) = (archive.clone(), tail.clone());
                 responses.spawn(async move {
-                    files::respond(archive.bucket(), &file, |request| execute(&archive, &tail, request)).await
+                    files::respond(archive.unguarded().bucket(), &file, |request| execute(&archive, &tail, request))
+                        .await
                 });
             }
         }
 
         if responses.is_empty() {
-            remove_abandoned(archive.bucket(), &mut first_seen).await;
+            remove_abandoned(archive.unguarded().bucket(), &mut first_seen).await;
         }
     }
 }

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::Result;
-use eyrie_archive::archive::catalog::OpenOptions;
 use eyrie_archive::progress::{Event, Reporter};
+use eyrie_archive::unguarded::catalog::OpenOptions;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 

@@ -2,11 +2,11 @@
 
 use std::time::Instant;
 
-use eyrie_archive::archive::rows;
 use eyrie_archive::change::{self, RevisionChanges};
 use eyrie_archive::progress::Event;
 use eyrie_archive::queue::Followed;
-use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_archive::unguarded::row_files;
+use eyrie_archive::{Error, ErrorKind, Result, rows};
 use eyrie_catalog::record::{RowStop, RowsCut, RowsMerged, RowsStopped};
 use eyrie_catalog::{RecordBody, Revision, UnixMillis};
 use eyrie_milvus_formats::wal::GrowingSegments;
@@ -203,7 +203,8 @@ impl Run<'_> {
             self.rows.next_merge_at = Some(Instant::now() + ROWS_MERGE_EVERY);
             return;
         };
-        let (log, merged) = (merge.log, rows::merge(self.backup.bucket().clone(), catalog.current().id, merge.files));
+        let (log, merged) =
+            (merge.log, row_files::merge(self.backup.bucket().clone(), catalog.current().id, merge.files));
         self.rows.merges.spawn(async move { Ok(RowsMerged { log, file: merged.await? }) });
     }
 }

@@ -14,9 +14,9 @@ use std::future::Future;
 use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::archive::catalog::{OpenOptions, Writer};
 use eyrie_archive::progress::Event;
 use eyrie_archive::receipt::has_new_receipt;
+use eyrie_archive::unguarded::catalog::{OpenOptions, Writer};
 use eyrie_archive::{Error, ErrorKind, Result, source};
 use eyrie_basics::UnixMillis;
 use eyrie_catalog::record::{FullTaken, GapCause, GapFound, Progress};
@@ -42,8 +42,7 @@ use crate::limits::{COPY_FAILURES_MAX, FULL_RETRY_AFTER, PROGRESS_RECORD_EVERY, 
 use crate::objects::Mirror;
 use crate::objects::shards::AdoptionSummary;
 use crate::snapshot::{BackupJob, FullSnapshot};
-use crate::watch;
-use crate::watch::{ChangeStream, SourceEvent};
+use crate::watch::{self, ChangeStream, SourceEvent};
 
 /// When a run ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

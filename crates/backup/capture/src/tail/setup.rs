@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use eyrie_archive::archive::setup::Setup;
+use eyrie_archive::setup::Setup;
 use eyrie_catalog::Sha256;
 
 use super::run::Run;

@@ -5,8 +5,9 @@
 use std::collections::BTreeMap;
 
 use eyrie_archive::Result;
-use eyrie_archive::archive::rows::{RowCount, millis_of, read_counts};
 use eyrie_archive::queue::earliest_id;
+use eyrie_archive::rows::{RowCount, millis_of};
+use eyrie_archive::unguarded::row_files::read_counts;
 use eyrie_catalog::UnixMillis;
 use eyrie_catalog::record::{ChannelMark, CheckState, Collection, MissingWrites};
 use eyrie_catalog::rows::RowLog;

@@ -17,10 +17,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
-use eyrie_archive::archive::readers::finish_releases;
-use eyrie_archive::archive::state_file;
 use eyrie_archive::config::Config;
-use eyrie_archive::{Result, threads};
+use eyrie_archive::leases::finish_releases;
+use eyrie_archive::{Result, state_file, threads};
 use eyrie_basics::UnixMillis;
 use eyrie_catalog::{Revision, Sha256, TimelineId};
 use eyrie_object_storage::ids;

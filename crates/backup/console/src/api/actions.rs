@@ -3,7 +3,7 @@
 use axum::extract::Path;
 use axum::http::StatusCode;
 use eyrie_agent::Job;
-use eyrie_archive::archive::typed_time::{parse_end, parse_start};
+use eyrie_archive::typed_time::{parse_end, parse_start};
 use eyrie_catalog::{PointInTime, Revision};
 use eyrie_restore::collection::RestorePoint;
 use serde_json::json;

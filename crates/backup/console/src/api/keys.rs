@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use eyrie_archive::archive::point_in_time::{parse_at, parse_until};
+use eyrie_archive::point_in_time::{parse_at, parse_until};
 use eyrie_basics::hex;
 use eyrie_milvus_formats::readable::{Format, Readable};
 use eyrie_restore::history::{EntryContent, History, HistoryEntry, HistoryQuery, KeySelection};

@@ -20,7 +20,7 @@ use axum::http::{StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, get, post};
-use eyrie_archive::archive::point_in_time::parse_at;
+use eyrie_archive::point_in_time::parse_at;
 use eyrie_archive::{Error, ErrorKind};
 use eyrie_catalog::{PointInTime, TimelineId};
 use eyrie_object_storage as storage;

@@ -7,7 +7,7 @@ use axum::response::IntoResponse;
 use axum::response::sse::{Event, Sse};
 use eyrie_agent::alarms::{Health, ReplicaStatus};
 use eyrie_agent::assessment::{Advisor, AgentState, ReplicaCopy, Situation, Summary, find_silent_milvus};
-use eyrie_archive::archive::running_backup::is_backup_running;
+use eyrie_archive::running_backup::is_backup_running;
 use eyrie_basics::UnixMillis;
 use eyrie_catalog::assessment::Finding;
 use eyrie_catalog::{Catalog, KeysNeeded};

@@ -1,7 +1,7 @@
 //! The timeline: its chart, its events, and one point of it.
 
 use eyrie_agent::alarms::unflushed_collections;
-use eyrie_archive::archive::point_in_time::format_at;
+use eyrie_archive::point_in_time::format_at;
 use eyrie_archive::{Point, RequestedPoint};
 use eyrie_basics::UnixMillis;
 use eyrie_catalog::rows::RowVerdict;

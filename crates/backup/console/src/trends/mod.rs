@@ -4,7 +4,7 @@ mod history;
 
 use std::path::PathBuf;
 
-use eyrie_archive::archive::state_file;
+use eyrie_archive::state_file;
 use eyrie_basics::UnixMillis;
 use parking_lot::Mutex;
 

@@ -5,7 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eyrie_archive::archive::cut_files::SuspectFiles;
+use eyrie_archive::cut_files::SuspectFiles;
+use eyrie_archive::findings::{CollectionWarning, Remedy};
+use eyrie_archive::wording::plural;
+use eyrie_archive::{Archive, Error, ErrorKind, IndexReading, Result};
 use eyrie_catalog::Entry;
 use eyrie_milvus_formats::logical::bm25::TermField;
 use eyrie_milvus_formats::logical::folders::{collection_of_file, name_in_folder};
@@ -14,11 +17,6 @@ use eyrie_milvus_formats::logical::meta::SegmentBackup;
 use eyrie_milvus_formats::logical::stored_segments::{Removed, log_names, remove_incomplete};
 use eyrie_milvus_formats::{ObjectName, ObjectRoot};
 use eyrie_object_storage::progress::Reporter;
-
-use eyrie_archive::archive::index::Reading;
-use eyrie_archive::findings::{CollectionWarning, Remedy};
-use eyrie_archive::wording::plural;
-use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use futures::{StreamExt, TryStreamExt};
 
 use super::copy::Binlog;
@@ -58,7 +56,7 @@ impl Reader<'_> {
         self.find_binlogs_in(&reading, &archived_logs(&reading, &ids), collections).await
     }
 
-    pub(super) async fn read_index(&mut self) -> Result<Reading> {
+    pub(super) async fn read_index(&mut self) -> Result<IndexReading> {
         let reading = self.archive.read_or_rebuild_index(&self.catalog).await?;
         self.notes.extend(reading.description());
         Ok(reading)
@@ -67,7 +65,7 @@ impl Reader<'_> {
     /// Like [`Reader::find_binlogs`], with an index that was read.
     pub(super) async fn find_binlogs_in(
         &mut self,
-        reading: &Reading,
+        reading: &IndexReading,
         logs: &ArchivedLogs,
         collections: Vec<CollectionAtPoint>,
     ) -> Result<Vec<Contents>> {
@@ -114,7 +112,7 @@ impl Reader<'_> {
     async fn intact_binlogs<'i>(
         &self,
         collection: &CollectionAtPoint,
-        reading: &Reading,
+        reading: &IndexReading,
         logs: &'i ArchivedLogs,
     ) -> Result<BTreeMap<ObjectName, &'i Entry>> {
         let names = collection.archived.backup.segments().flat_map(log_names);
@@ -289,7 +287,7 @@ pub(super) fn find_log<'l>(logs: &'l ArchivedLogs, name: &ObjectName, of: &Colle
     logs.get(name)?.iter().max_by_key(is_of_revision)
 }
 
-pub(super) fn archived_logs(reading: &Reading, collections: &BTreeSet<i64>) -> ArchivedLogs {
+pub(super) fn archived_logs(reading: &IndexReading, collections: &BTreeSet<i64>) -> ArchivedLogs {
     let mut logs = ArchivedLogs::new();
     for entry in reading.index.entries() {
         let path = entry.source.as_str();

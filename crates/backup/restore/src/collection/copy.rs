@@ -4,9 +4,9 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use eyrie_archive::archive::download::is_damage;
-use eyrie_archive::archive::relocation::CurrentIndex;
+use eyrie_archive::damage::is_damage;
 use eyrie_archive::findings::Remedy;
+use eyrie_archive::relocation::CurrentIndex;
 use eyrie_archive::{Error, ErrorKind, HeldFiles, Result};
 use eyrie_catalog::{Entry, FileHash};
 use eyrie_object_storage::bucket::Bucket;

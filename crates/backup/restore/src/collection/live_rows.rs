@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::archive::rows::{last_of, millis_of};
 use eyrie_archive::findings::{ChangeOutcome, ChangeWarning, Warning};
+use eyrie_archive::rows::{last_of, millis_of};
 use eyrie_archive::{Archive, Result};
 use eyrie_catalog::PointInTime;
 use eyrie_milvus_formats::binlog::Values;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use eyrie_archive::archive::relocation::CurrentIndex;
+use eyrie_archive::relocation::CurrentIndex;
 use eyrie_archive::{Error, ErrorKind, HeldFiles, Result};
 use eyrie_catalog::Entry;
 use eyrie_milvus_formats::binlog::{Chunk, Column, Log, Parquet, Values};

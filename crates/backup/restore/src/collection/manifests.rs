@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use eyrie_archive::archive::download::is_damage;
+use eyrie_archive::damage::is_damage;
 use eyrie_archive::limits::DOCUMENT_BYTES_MAX;
 use eyrie_archive::{Archive, Error, ErrorKind, HeldFiles, Result};
 use eyrie_catalog::Entry;

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eyrie_archive::archive::archive_reader::KeySpace;
 use eyrie_archive::findings::Warning;
+use eyrie_archive::key_space::KeySpace;
 use eyrie_archive::{Archive, Error, ErrorKind, HeldFiles, Result};
 use eyrie_catalog::{Revision, TimelineId, UnixMillis};
 use eyrie_milvus_formats::census::Census;

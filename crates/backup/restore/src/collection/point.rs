@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use eyrie_archive::archive::archive_reader::KeySpace;
-use eyrie_archive::archive::detour::Detour;
-use eyrie_archive::archive::running_backup::is_backup_running;
+use eyrie_archive::detour::Detour;
 use eyrie_archive::findings::{ChangeOutcome, ChangeWarning, CollectionWarning, Remedy, RowWarning, Warning};
+use eyrie_archive::key_space::KeySpace;
+use eyrie_archive::running_backup::is_backup_running;
 use eyrie_archive::wording::name_part;
 use eyrie_archive::{Archive, Error, ErrorKind, RequestedPoint, Result};
 use eyrie_catalog::{Catalog, PointInTime, RestoreRequest, Scope, TimelineId, UnixMillis};

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use eyrie_archive::archive::archive_reader::create_temporary;
+use eyrie_archive::scratch::create_temporary;
 use eyrie_archive::{Error, Result};
 use eyrie_catalog::Sha256;
 

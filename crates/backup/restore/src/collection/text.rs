@@ -4,7 +4,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
-use eyrie_archive::archive::point_in_time::{format_at, parse_at_or_label};
+use eyrie_archive::point_in_time::{format_at, parse_at_or_label};
 use eyrie_archive::wording::{duration, plural};
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_catalog::UnixMillis;

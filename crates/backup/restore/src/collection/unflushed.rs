@@ -5,10 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use eyrie_archive::archive::archive_reader::KeySpace;
-use eyrie_archive::archive::rows::millis_of;
 use eyrie_archive::findings::{ChangeOutcome, ChangeWarning, CollectionWarning, Remedy, RowWarning, Warning};
+use eyrie_archive::key_space::KeySpace;
 use eyrie_archive::limits::MILVUS_CLOCK_LEAD_MAX_MS;
+use eyrie_archive::rows::millis_of;
 use eyrie_archive::{Error, ErrorKind, HeldFiles, Point, Result};
 use eyrie_catalog::rows::RowGap;
 use eyrie_catalog::{Catalog, PointInTime, StoredPath, UnixMillis};

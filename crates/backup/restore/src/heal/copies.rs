@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use eyrie_archive::archive::archive_reader::KeySpace;
-use eyrie_archive::archive::cut_files::is_cut_in_archive;
-use eyrie_archive::archive::download::is_damage;
+use eyrie_archive::cut_files::is_cut_in_archive;
+use eyrie_archive::damage::is_damage;
+use eyrie_archive::key_space::KeySpace;
 use eyrie_archive::source::Source;
 use eyrie_archive::{ErrorKind, Result};
 use eyrie_catalog::{Entry, PointInTime, Revision, TimelineId};

@@ -5,8 +5,8 @@ use std::fs::Permissions;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use eyrie_archive::archive::download::is_damage;
 use eyrie_archive::config::Config;
+use eyrie_archive::damage::is_damage;
 use eyrie_archive::milvus_bucket::MilvusBucket;
 use eyrie_archive::milvus_bucket::local_storage::Nesting;
 use eyrie_archive::milvus_bucket::own_names::REPLACED;

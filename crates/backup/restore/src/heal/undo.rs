@@ -5,9 +5,9 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::archive::archive_reader::KeySpace;
-use eyrie_archive::archive::pin::state_folder;
 use eyrie_archive::config::Config;
+use eyrie_archive::key_space::KeySpace;
+use eyrie_archive::pin::state_folder;
 use eyrie_archive::source::Source;
 use eyrie_archive::wording::plural;
 use eyrie_archive::{Error, ErrorKind, Result};

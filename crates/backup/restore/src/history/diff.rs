@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use eyrie_archive::archive::archive_reader::KeySpace;
+use eyrie_archive::key_space::KeySpace;
 use eyrie_milvus_formats::history::{Deployments, MilvusEvent};
 use eyrie_milvus_formats::{Layout, LossImpact, ObjectRoot, References, find_root};
 use eyrie_paged::PagedMap;

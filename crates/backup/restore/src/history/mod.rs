@@ -18,10 +18,9 @@ use std::collections::BTreeSet;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
-use eyrie_archive::archive::download;
 use eyrie_archive::change::{Event, RevisionChanges};
 use eyrie_archive::without_milvus::WithoutMilvus;
-use eyrie_archive::{Archive, Result};
+use eyrie_archive::{Archive, Result, prefetch};
 use eyrie_catalog::catalog::Full;
 use eyrie_catalog::record::Segment;
 use eyrie_catalog::{Catalog, Revision, Timeline, UnixMillis};
@@ -155,7 +154,7 @@ impl History {
         }
         let mut rest = &wanted[..];
         while !rest.is_empty() {
-            let count = download::count_prefetchable(rest.iter().map(|segment| &segment.stored));
+            let count = prefetch::count_prefetchable(rest.iter().map(|segment| &segment.stored));
             let (segments, later) = rest.split_at(count);
             self.replay_segments(timeline, from, segments, sink).await?;
             rest = later;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_archive::archive::rows::RowCount;
+use eyrie_archive::rows::RowCount;
 use eyrie_archive::{Error, ErrorKind, HeldFiles, Result};
 use eyrie_catalog::rows::RowLogFile;
 use eyrie_catalog::{StoredPath, Timeline, TimelineId, UnixMillis};

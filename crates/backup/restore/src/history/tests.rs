@@ -2,6 +2,10 @@ use std::time::Duration;
 
 use eyrie_archive::config::Config;
 use eyrie_archive::limits::RECORDS_LISTED_MAX;
+use eyrie_archive::rows::{Part, encode_message};
+use eyrie_archive::segment;
+use eyrie_archive::unguarded::catalog::{OpenOptions, Writer};
+use eyrie_archive::unguarded::{self, upload};
 use eyrie_catalog::limits::CHECKPOINT_EVERY;
 use eyrie_catalog::record::{self, FullTaken, Opened, RowFile, RowLogStart, RowMark, RowsCut, TailCut};
 use eyrie_catalog::{Reading, RecordBody, Sha256, TimelineId, names};
@@ -14,10 +18,6 @@ use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::testing::faults::FaultInjector;
 use eyrie_state::record::POSITION_KEY_LEN;
 use eyrie_state::{LogIndex, TableFault, Term};
-use eyrie_unguarded::Unguarded;
-use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
-use eyrie_unguarded::archive::rows::{Part, encode_message};
-use eyrie_unguarded::archive::{segment, upload};
 use tokio::time::Instant;
 
 use super::*;
@@ -61,7 +61,7 @@ async fn the_command_takes_a_bounded_number_of_round_trips_for_five_and_fifty_ho
         faults.delay_listings(Duration::from_secs(1));
 
         // the steps of `eyrie history`, with a run of deletes for which it offers an undo
-        let (archive, began) = (Archive::of(&bucket), Instant::now());
+        let (archive, began) = (unguarded::open(&bucket), Instant::now());
         let reading = archive.read_catalog().await.unwrap();
         list_written_seconds(&config, &archive).await;
         let (history, entries) = read_history(&archive, &reading).await;
@@ -81,7 +81,7 @@ async fn a_lost_file_among_those_read_ahead_is_reported_at_its_time() {
     let lost = &aged.row_files[7];
     aged.bucket.delete(lost.stored.path.as_str()).await.unwrap();
 
-    let archive = Archive::of(&aged.bucket);
+    let archive = unguarded::open(&aged.bucket);
     let (_, entries) = read_history(&archive, &archive.read_catalog().await.unwrap()).await;
     let found: Vec<_> = entries.iter().map(|entry| (entry.what.names(), entry.at.at_ms, entry.at.revision)).collect();
     assert_eq!(found, [(["gap", "found"], lost.oldest_ms, Revision(8))]);
@@ -214,7 +214,8 @@ impl AgedArchive {
 
         let number = self.row_files.len() as u64;
         let part = Part { number, oldest_ms: at_ms, newest_ms: at_ms, content, ..Part::default() };
-        let file = eyrie_unguarded::archive::rows::write(&self.bucket, &Recipients::none(), LINE, part).await.unwrap();
+        let file =
+            eyrie_archive::unguarded::row_files::write(&self.bucket, &Recipients::none(), LINE, part).await.unwrap();
         self.row_files.push(file.clone());
         self.mark_rows(Some(file)).await;
     }

@@ -1,8 +1,8 @@
 //! What an archive knows of Milvus's files.
 
-use eyrie_archive::archive::cut_files::SuspectFiles;
-use eyrie_archive::archive::relocation::CurrentIndex;
 use eyrie_archive::config::Config;
+use eyrie_archive::cut_files::SuspectFiles;
+use eyrie_archive::relocation::CurrentIndex;
 use eyrie_archive::{Archive, ErrorKind, HeldFiles, Result};
 use eyrie_catalog::{Catalog, Entry, Index, Revision, TimelineId};
 use eyrie_milvus_formats::damage::{DamagedFile, Fault, has_header};

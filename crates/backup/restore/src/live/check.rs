@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::Result;
-use eyrie_archive::archive::archive_reader::KeySpace;
+use eyrie_archive::key_space::KeySpace;
 use eyrie_archive::milvus_bucket::MilvusBucket;
 use eyrie_archive::source::Source;
 use eyrie_milvus_formats::damage::Sizes;

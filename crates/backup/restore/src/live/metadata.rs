@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use bytes::Bytes;
-use eyrie_archive::archive::archive_reader::KeySpace;
 use eyrie_archive::change::Event;
+use eyrie_archive::key_space::KeySpace;
 use eyrie_archive::limits::DOCUMENT_BYTES_MAX;
 use eyrie_archive::milvus_bucket::MilvusBucket;
 use eyrie_archive::{Error, ErrorKind, Result, source};

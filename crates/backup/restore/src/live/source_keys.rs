@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use eyrie_archive::Result;
-use eyrie_archive::archive::archive_reader::KeySpace;
+use eyrie_archive::key_space::KeySpace;
 use eyrie_archive::source::Source;
 use eyrie_basics::UnixMillis;
 use eyrie_catalog::Revision;

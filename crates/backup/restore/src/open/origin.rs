@@ -6,10 +6,9 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use bytes::Bytes;
-use eyrie_archive::archive::blocks;
-use eyrie_archive::archive::download::{self, Check};
+use eyrie_archive::content::{self, Check};
 use eyrie_archive::limits::SMALL_OBJECT_LEN_MAX;
-use eyrie_archive::{Error, ErrorKind, HeldFiles, Result};
+use eyrie_archive::{Error, ErrorKind, HeldFiles, Result, blocks};
 use eyrie_catalog::names::Encoding;
 use eyrie_catalog::{Entry, StoredPath};
 use eyrie_object_storage::bucket::{Bucket, ByteRange};
@@ -49,7 +48,7 @@ impl ArchivedObjects {
             let is_small = blocks::of_entry(&entry).is_none() && entry.len <= SMALL_OBJECT_LEN_MAX;
             let content = verified(content, entry.stored.path.to_string(), entry);
             // damage that shows only at the end would come too late for another copy
-            Ok(if is_small { futures::stream::iter([Ok(download::joined(content).await?)]).boxed() } else { content })
+            Ok(if is_small { futures::stream::iter([Ok(content::joined(content).await?)]).boxed() } else { content })
         })
         .await
     }
@@ -175,7 +174,7 @@ impl Origin for ArchivedObjects {
 fn verified(content: Content, name: String, entry: Entry) -> Content {
     match blocks::of_entry(&entry) {
         Some(_) => blocks::verified(content, entry, name),
-        None => download::verified(content, name, Check::hash(&entry)),
+        None => content::verified(content, name, Check::hash(&entry)),
     }
 }
 

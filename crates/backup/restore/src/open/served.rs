@@ -5,9 +5,9 @@
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Instant;
 
-use eyrie_archive::archive::index::{Lookup, is_damage};
-use eyrie_archive::archive::relocation::CurrentIndex;
-use eyrie_archive::{Error, ErrorKind, HeldFiles, Result};
+use eyrie_archive::damage::is_index_damage;
+use eyrie_archive::relocation::CurrentIndex;
+use eyrie_archive::{Error, ErrorKind, HeldFiles, Lookup, Result};
 use eyrie_catalog::{Entry, Revision, SourcePath, TimelineId};
 use eyrie_paged::PagedMap;
 use eyrie_s3_endpoint::Selection;
@@ -122,7 +122,9 @@ impl ServedObjects {
         let lookup = index.lookup(None).await?;
         match self.load_from(&lookup, &point, names).await {
             // a merge may have replaced the index file
-            Err(error) if is_damage(&error) => self.load_from(&*index.lookup(Some(began)).await?, &point, names).await,
+            Err(error) if is_index_damage(&error) => {
+                self.load_from(&*index.lookup(Some(began)).await?, &point, names).await
+            }
             loaded => loaded,
         }
     }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use eyrie_archive::RequestedPoint;
-use eyrie_archive::archive::point_in_time::format_at;
+use eyrie_archive::point_in_time::format_at;
 use eyrie_catalog::PointInTime;
 use eyrie_text::shell_word;
 

@@ -5,9 +5,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use eyrie_archive::Result;
-use eyrie_archive::archive::secrets::{AskSecret, apply_variables, list_secrets, with_endpoint};
-use eyrie_archive::archive::setup::{Setup, without_secrets, write_config};
 use eyrie_archive::config::Config;
+use eyrie_archive::secrets::{AskSecret, apply_variables, list_secrets, with_endpoint};
+use eyrie_archive::setup::{Setup, without_secrets, write_config};
 use eyrie_deployment::init::{AgentFiles, AgentFolder, Secrets};
 use eyrie_milvus_queues::QueueConfig;
 use eyrie_object_storage::bucket::{BucketConfig, SecretSource};

@@ -4,8 +4,8 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use eyrie_archive::archive::installation::{Account, Installation};
 use eyrie_archive::findings::Warning;
+use eyrie_archive::installation::{Account, Installation};
 use eyrie_disk::atomic;
 use eyrie_milvus_queues::QueueConfig;
 use eyrie_object_storage::bucket::BucketUrl;

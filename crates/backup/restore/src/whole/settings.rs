@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use eyrie_archive::archive::secrets::with_endpoint;
-use eyrie_archive::archive::setup::{Setup, replace_lost_secrets, without_secrets, write_config};
 use eyrie_archive::config::Config;
+use eyrie_archive::secrets::with_endpoint;
+use eyrie_archive::setup::{Setup, replace_lost_secrets, without_secrets, write_config};
 use eyrie_archive::{Error, Result};
 use eyrie_catalog::Sha256;
 use eyrie_deployment::settings::EffectiveSettings;

@@ -8,11 +8,10 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
-use eyrie_archive::archive::differs_from_pin;
-use eyrie_archive::archive::point_in_time::{parse_at_or_label, parse_until};
-use eyrie_archive::archive::typed_time::{local_time, localize_times};
+use eyrie_archive::point_in_time::{parse_at_or_label, parse_until};
+use eyrie_archive::typed_time::{local_time, localize_times};
 use eyrie_archive::wording::plural;
-use eyrie_archive::{Archive, Error, ErrorKind, Result};
+use eyrie_archive::{Archive, Error, ErrorKind, Result, differs_from_pin};
 use eyrie_catalog::{PointInTime, Reading, TimelineId, UnixMillis};
 use eyrie_object_storage as storage;
 use eyrie_restore::collection::undo::{UnusualRequests, list_written_seconds};

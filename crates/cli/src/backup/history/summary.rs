@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write;
 
-use eyrie_archive::archive::typed_time::local_time;
+use eyrie_archive::typed_time::local_time;
 use eyrie_archive::wording::plural;
 use eyrie_catalog::UnixMillis;
 use eyrie_milvus_formats::history::{Action, MilvusEvent, Subject, grouped};

@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use eyrie_agent::assessment::{SharedPlace, is_same_server};
 use eyrie_agent::{Followed, locate, send_test_notice};
-use eyrie_archive::archive::traces::find_use;
 use eyrie_archive::config::{Config, MilvusSection, QueueConfig};
 use eyrie_archive::source::Source;
+use eyrie_archive::traces::find_use;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_capture::QueueRetention;
 use eyrie_milvus_formats::Roots;

@@ -6,8 +6,8 @@ use std::net::{Ipv4Addr, TcpStream};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use eyrie_archive::archive::archive_reader::{create_temporary, nameless};
 use eyrie_archive::config::Config;
+use eyrie_archive::scratch::{create_temporary, nameless};
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_deployment::Output;
 use eyrie_deployment::init::config::IDENTITY;

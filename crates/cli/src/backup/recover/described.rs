@@ -3,8 +3,8 @@
 use std::io::IsTerminal;
 
 use eyrie_agent::recovery;
-use eyrie_archive::archive::setup::Setup;
 use eyrie_archive::config::Config;
+use eyrie_archive::setup::Setup;
 use eyrie_archive::{Archive, Result};
 use eyrie_disk::datadir::DataDirFormat;
 use eyrie_object_storage::bucket::Secret;

@@ -8,7 +8,7 @@ use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use eyrie_archive::archive::point_in_time::parse_at_or_label;
+use eyrie_archive::point_in_time::parse_at_or_label;
 use eyrie_basics::UnixMillis;
 use eyrie_catalog::{Period, PointInTime};
 use eyrie_deployment::compose::{Compose, ComposeSite};

@@ -1,7 +1,7 @@
 //! `--bucket`: checks that Milvus's bucket has the files that the recovered keys name.
 
-use eyrie_archive::archive::archive_reader::KeySpace;
 use eyrie_archive::config::MilvusSection;
+use eyrie_archive::key_space::KeySpace;
 use eyrie_archive::milvus_bucket::MilvusBucket;
 use eyrie_catalog::Revision;
 use eyrie_ctl::cli::Parsed;

@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use eyrie_archive::RequestedPoint;
+use eyrie_archive::unguarded::catalog::{OpenOptions, Writer};
+use eyrie_archive::unguarded::index::{read_index, store_sorted};
+use eyrie_archive::unguarded::pack::PackWriter;
+use eyrie_archive::{RequestedPoint, unguarded};
 use eyrie_capture::snapshot::BackupJob;
 use eyrie_catalog::record::ObjectsMirrored;
 use eyrie_catalog::{Line, PointInTime, RecordBody, Revision, Sha256, names};
@@ -14,14 +17,9 @@ use eyrie_object_storage::progress::Reporter;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use eyrie_restore::whole::{Request, RestoreReport, prepare};
 use eyrie_test_support::{phrase, says};
-use eyrie_unguarded::Unguarded;
-use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
-use eyrie_unguarded::archive::index::{read_index, store_sorted};
-use eyrie_unguarded::archive::pack::PackWriter;
 use prost::Message;
 
-use crate::common::open_archive;
-use crate::common::{Etcd, backup, must_be_whole, take};
+use crate::common::{Etcd, backup, must_be_whole, open_archive, take};
 use crate::restore_requests::{contents, restore, whole};
 
 const FLUSHED: i32 = 4;
@@ -77,7 +75,7 @@ impl Archived {
 
     /// Moves all objects into new packs that take them in turn, and deletes their old files, as retention does.
     pub(super) async fn repack(&self, packs: usize) {
-        let catalog = eyrie_archive::Archive::of(&self.archive).read_catalog().await.unwrap().catalog;
+        let catalog = unguarded::open(&self.archive).read_catalog().await.unwrap().catalog;
         let mut writers: Vec<PackWriter> = (0..packs).map(|_| PackWriter::default()).collect();
         let (mut lines, mut old_files) = (Vec::new(), BTreeSet::new());
         for (number, entry) in read_index(&self.archive, &catalog).await.unwrap().entries().enumerate() {

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use eyrie_api::listener::Listener;
-use eyrie_archive::Archive;
+use eyrie_archive::unguarded::index::read_index;
+use eyrie_archive::{Archive, unguarded};
 use eyrie_catalog::limits::INDEX_PART_LINES;
 use eyrie_catalog::{Entry, HashKind, Line, SourcePath, names};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl, RetryConfig, SecretSource, crc32c_append};
@@ -15,8 +16,6 @@ use eyrie_object_storage::testing::faults::FaultInjector;
 use eyrie_restore::limits::OPEN_READS_INDEX_MAX;
 use eyrie_restore::open::{Access, OpenRequest, Opened, OpenedDirectory};
 use eyrie_restore::whole::{InstanceSelection, Invocation, ObjectRoot};
-use eyrie_unguarded::Unguarded;
-use eyrie_unguarded::archive::index::read_index;
 use futures::TryStreamExt;
 
 use super::many::{Archived, log_name, small};
@@ -49,7 +48,7 @@ impl Watched {
     async fn open(archived: &Archived, dir: &Path) -> Self {
         let ((bucket, calls), bytes) = (FaultInjector::over(&archived.archive), Arc::<AtomicU64>::default());
         let (bucket, identities) = (bucket.with_meter(bytes.clone()), archived.keys.clone());
-        let mut archive = Archive::without_pin(bucket, &identities);
+        let mut archive = unguarded::open_with_keys(bucket, &identities);
         dir.clone_into(&mut archive.scratch);
 
         let directory = OpenedDirectory::kept(&dir.join("opened")).unwrap();
@@ -186,7 +185,7 @@ async fn a_kept_directory_finds_objects_that_have_moved_into_another_pack() {
 }
 
 async fn first_entry(archived: &Archived) -> Entry {
-    let catalog = Archive::of(&archived.archive).read_catalog().await.unwrap().catalog;
+    let catalog = unguarded::open(&archived.archive).read_catalog().await.unwrap().catalog;
     read_index(&archived.archive, &catalog).await.unwrap().entries().next().unwrap()
 }
 

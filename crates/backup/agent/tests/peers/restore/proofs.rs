@@ -4,6 +4,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
+use eyrie_archive::unguarded::index::read_index;
 use eyrie_catalog::names;
 use eyrie_milvus_formats::proto::{Binlog, FieldBinlog, SegmentInfo};
 use eyrie_object_storage::bucket::{Action, Bucket};
@@ -11,7 +12,6 @@ use eyrie_object_storage::progress::Reporter;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use eyrie_restore::whole::{ObjectMode, ObjectsTarget, Request, prepare};
 use eyrie_test_support::assert_says;
-use eyrie_unguarded::archive::index::read_index;
 use prost::Message;
 
 use super::many::{Archived, log_name};

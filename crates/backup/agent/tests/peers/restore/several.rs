@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use eyrie_archive::milvus_bucket::MilvusBucket;
-use eyrie_archive::{Archive, ErrorKind};
+use eyrie_archive::{Archive, ErrorKind, unguarded};
 use eyrie_capture::snapshot::BackupJob;
 use eyrie_catalog::{Archived, Catalog};
 use eyrie_object_storage::bucket::Bucket;
@@ -13,13 +13,11 @@ use eyrie_restore::whole::{
     Changes, InstanceSelection, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, RestorePlan, prepare,
 };
 use eyrie_test_support::{assert_says, phrase, says};
-use eyrie_unguarded::Unguarded;
 use futures::TryStreamExt;
 use tokio::sync::oneshot;
 
 use super::{contents, live_keys, metadata_only};
-use crate::common::open_without_keys;
-use crate::common::{self, Etcd, Segment, take};
+use crate::common::{self, Etcd, Segment, open_without_keys, take};
 
 /// Writes the keys of a Milvus instance at this root, and its objects below a root path of the bucket.
 async fn install(etcd: &mut Etcd, root: &str, bucket: &Bucket, root_path: &str) {
@@ -44,7 +42,7 @@ async fn backup(etcd: &Etcd, bucket: &Bucket, archive: &Bucket, root: Option<&st
 }
 
 async fn catalog(archive: &Bucket) -> Catalog {
-    Archive::of(archive).read_catalog().await.unwrap().catalog
+    unguarded::open(archive).read_catalog().await.unwrap().catalog
 }
 
 fn known(catalog: &Catalog) -> Vec<(String, Archived)> {
@@ -234,7 +232,7 @@ async fn a_new_milvus_is_not_misplaced_and_wrong_settings_show_with_its_first_ob
     take(&wrong).await.unwrap();
     let (stop, stopped) = oneshot::channel::<()>();
     let tail = tokio::spawn(async move {
-        let options = eyrie_unguarded::archive::catalog::OpenOptions::default();
+        let options = eyrie_archive::unguarded::catalog::OpenOptions::default();
         wrong.run(eyrie_capture::tail::run::Until::Stopped, &options, async { drop(stopped.await) }).await
     });
     install(&mut etcd, "by-dev", &bucket, "file/").await;

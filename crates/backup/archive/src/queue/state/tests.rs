@@ -2,7 +2,7 @@ use bytes::Bytes;
 use prost::encoding::{bytes as encode_bytes, uint64};
 
 use super::*;
-use crate::archive::rows::decode_messages;
+use crate::rows::decode_messages;
 
 const INSERT: u64 = 400;
 const DELETE: u64 = 401;

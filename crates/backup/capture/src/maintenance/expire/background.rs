@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::Result;
-use eyrie_archive::archive::catalog::{Fence, Writer};
 use eyrie_archive::progress::Reporter;
+use eyrie_archive::unguarded::catalog::{Fence, Writer};
 use eyrie_catalog::names::PackId;
 use eyrie_catalog::{Catalog, Seq};
 

@@ -4,7 +4,7 @@
 //! starts meanwhile finds the unfinished expiry, or the marker, and does the same.
 
 use eyrie_archive::progress::Reporter;
-use eyrie_archive::{Archive, Error, ErrorKind, Result, Unguarded};
+use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_catalog::record::DeletionDone;
 use eyrie_catalog::{RecordBody, WriterId};
 use eyrie_object_storage::ids;
@@ -15,7 +15,7 @@ use crate::maintenance::requests;
 
 /// Deletes the files of all unfinished expiries, and has that recorded. `backup` is the writer that has left them.
 pub(super) async fn delete_for_backup(archive: &Archive, backup: &WriterId, reporter: &Reporter) -> Result<Deleted> {
-    let bucket = archive.bucket();
+    let bucket = archive.unguarded().bucket();
     let me = ids::writer_id();
     marker::set(bucket, &me).await?;
     let catalog = archive.read_catalog().await?.whole_but_checkpoints()?;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_archive::archive::download;
 use eyrie_archive::findings::Remedy;
+use eyrie_archive::unguarded::download;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_catalog::retention::ExpirePlan;
 use eyrie_catalog::{Catalog, PointInTime, RestoreRequest, Scope};

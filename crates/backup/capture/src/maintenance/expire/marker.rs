@@ -5,7 +5,7 @@
 //! the writer sees the takeover, or the successor sees the marker and uses no name that the writer could know.
 
 use eyrie_archive::Result;
-use eyrie_archive::archive::catalog::{self, is_dead};
+use eyrie_archive::unguarded::catalog::{self, is_dead};
 use eyrie_catalog::{Sha256, WriterId};
 use eyrie_object_storage::bucket::Bucket;
 

@@ -21,12 +21,11 @@ mod sweep;
 use std::collections::BTreeSet;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::archive::catalog::Writer;
-use eyrie_archive::archive::index::{read_index, store_sorted};
-use eyrie_archive::archive::modified_at;
-use eyrie_archive::archive::readers::with_readers;
 use eyrie_archive::progress::Reporter;
-use eyrie_archive::{Archive, Error, ErrorKind, Result, Unguarded};
+use eyrie_archive::readers::with_readers;
+use eyrie_archive::unguarded::catalog::Writer;
+use eyrie_archive::unguarded::index::{read_index, store_sorted};
+use eyrie_archive::{Archive, Error, ErrorKind, Result, modified_at};
 use eyrie_catalog::packs::each_pack;
 use eyrie_catalog::record::{DeletionDone, Expired, ObjectsRemoved, UndeletedFile};
 use eyrie_catalog::retention::{self, ByUse, ExpirePlan, ObjectPlan, plan_objects};
@@ -180,7 +179,7 @@ impl ExpiryResult {
 /// The policy is invalid, or the bucket can't be listed.
 #[boxed]
 pub async fn prepare(archive: &Archive, catalog: &Catalog, policy: &Policy) -> Result<Prepared> {
-    let bucket = archive.bucket();
+    let bucket = archive.unguarded().bucket();
     let index = complete_index(bucket, catalog).await?;
     let mut prepared = prepare_at(bucket, catalog, &index, policy, UnixMillis::now()).await?;
     if let Ok(mut index) = index {

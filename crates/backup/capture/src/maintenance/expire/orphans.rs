@@ -2,11 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_archive::Result;
-use eyrie_archive::archive::modified_at;
-use eyrie_catalog::names::Encoding;
+use eyrie_archive::{Result, modified_at};
+use eyrie_catalog::names::{self, Encoding};
 use eyrie_catalog::packs::packs_in_use;
-use eyrie_catalog::{Catalog, Index, Policy, StoredPath, UnixMillis, names, retention};
+use eyrie_catalog::{Catalog, Index, Policy, StoredPath, UnixMillis, retention};
 use eyrie_milvus_formats::object::ObjectRoot;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::{PagedList, PagedMap, Sorter};

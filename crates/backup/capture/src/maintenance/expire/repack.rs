@@ -8,9 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::archive::catalog::{self, Writer};
-use eyrie_archive::archive::index::store_sorted;
-use eyrie_archive::archive::pack::PackWriter;
+use eyrie_archive::unguarded::catalog::{self, Writer};
+use eyrie_archive::unguarded::index::store_sorted;
+use eyrie_archive::unguarded::pack::PackWriter;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_basics::UnixMillis;
 use eyrie_catalog::names::{self, PackId};

@@ -2,8 +2,8 @@
 //! depend on the size of the index.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::archive::index::read_index;
-use eyrie_archive::{Archive, Error, ErrorKind, Result, Unguarded};
+use eyrie_archive::unguarded::index::read_index;
+use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_catalog::retention::{self, ByUse, Kept, ObjectPlan, plan_objects};
 use eyrie_catalog::{Catalog, Entry, Index, Policy, References, Seq, SourcePath, UnixMillis};
 use eyrie_object_storage::bucket::Bucket;
@@ -46,7 +46,7 @@ impl Survey {
     /// A record is lost or damaged. The backup has it in memory, and would plan with files that no restore can find.
     #[boxed]
     pub async fn read(archive: &Archive, policy: Policy) -> Result<Self> {
-        let (bucket, reading) = (archive.bucket(), archive.read_catalog().await?);
+        let (bucket, reading) = (archive.unguarded().bucket(), archive.read_catalog().await?);
         // the records before an unusable checkpoint have the same state
         if let Some(damage) = reading.damage.iter().find(|damage| !damage.is_of_checkpoint()) {
             let cause = format!("retention has deleted nothing, because the catalog is damaged: {damage}");

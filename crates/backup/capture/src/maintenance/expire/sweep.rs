@@ -4,13 +4,15 @@ use std::collections::BTreeSet;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::Result;
-use eyrie_archive::archive::catalog::{self, Fence, Writer, copied_records, copy_name};
-use eyrie_archive::archive::index::{is_damage, read_lines};
+use eyrie_archive::damage::is_index_damage;
 use eyrie_archive::progress::{Event, Reporter};
+use eyrie_archive::unguarded::catalog::{self, Fence, Writer, copied_records, copy_name};
+use eyrie_archive::unguarded::index::read_lines;
+use eyrie_catalog::limits::NAMED_MAX;
 use eyrie_catalog::names::{self, Encoding, PackId};
 use eyrie_catalog::packs::{pack_of, packs_in_use};
 use eyrie_catalog::record::{Stored, UndeletedFile};
-use eyrie_catalog::{Catalog, Index, Line, Seq, Sha256, StoredPath, limits::NAMED_MAX};
+use eyrie_catalog::{Catalog, Index, Line, Seq, Sha256, StoredPath};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::PagedList;
@@ -79,7 +81,7 @@ impl Sweep {
                 |lines: Vec<Line>| lines.into_iter().for_each(|line| with_objects.add_removal(catalog, index, line));
             match read_lines(bucket, list, &mut add).await {
                 Ok(()) => sweep = with_objects,
-                Err(error) if is_damage(&error) => sweep.is_complete = false,
+                Err(error) if is_index_damage(&error) => sweep.is_complete = false,
                 Err(error) => return Err(error),
             }
         }

@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 use std::io::Write;
 
 use bytes::Bytes;
-use eyrie_archive::archive::archive_reader::{create_temporary, invalid_database, nameless, temporary_fault};
-use eyrie_archive::archive::catalog;
-use eyrie_archive::archive::index::is_damage;
-use eyrie_archive::archive::segment::Segment;
-use eyrie_archive::archive::{download, modified_at};
 use eyrie_archive::change::RevisionChanges;
+use eyrie_archive::damage::is_index_damage;
+use eyrie_archive::key_space::invalid_database;
 use eyrie_archive::limits::{TAIL_FETCHES, UNPACK_LEN_MAX};
+use eyrie_archive::scratch::{create_temporary, nameless, temporary_fault};
+use eyrie_archive::segment::Segment;
 use eyrie_archive::source::{self, TrailerCheck};
-use eyrie_archive::{Archive, Error, ErrorKind, Result, Unguarded};
+use eyrie_archive::unguarded::{self, catalog, download};
+use eyrie_archive::{Archive, Error, ErrorKind, Result, content, modified_at};
 use eyrie_catalog::catalog::{FoundSegment, Outage, parse_full_name, parse_segment_name};
 use eyrie_catalog::names::{self, Encoding};
 use eyrie_catalog::record::{FullTaken, Plain, Stored};
@@ -73,7 +73,7 @@ impl Found {
                      lost, move the file out of the archive",
                 ))
             }
-            Err(error) if is_damage(&error) => {
+            Err(error) if is_index_damage(&error) => {
                 self.damaged.push(format!("{path}: {}", error.cause));
                 Ok(None)
             }
@@ -149,7 +149,7 @@ async fn read_segment(
     let stored =
         Stored { path: path.clone(), len: file.len() as u64, hash: Sha256::of(&file).into(), locked_until_ms: None };
     let file = futures::stream::iter([Ok::<_, Error>(file)]);
-    let content = download::joined(open(file, Encoding::of(path), &archive.identities, UNPACK_LEN_MAX).await?).await?;
+    let content = content::joined(open(file, Encoding::of(path), &archive.identities, UNPACK_LEN_MAX).await?).await?;
     let Segment { previous, revisions } = Segment::decode(&content)?;
 
     let plain = Plain { len: content.len() as u64, sha256: Sha256::of(&content) };

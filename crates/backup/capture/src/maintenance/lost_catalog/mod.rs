@@ -11,12 +11,12 @@ mod files;
 use std::collections::BTreeSet;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::archive::catalog::{self, guest_id, is_dead};
-use eyrie_archive::archive::{download, index, key_rings};
 use eyrie_archive::config::Config;
 use eyrie_archive::limits::WRITER_QUIET;
 use eyrie_archive::progress::Reporter;
-use eyrie_archive::{Archive, Error, ErrorKind, Result, Unguarded};
+use eyrie_archive::unguarded::catalog::{self, guest_id, is_dead};
+use eyrie_archive::unguarded::{download, index, key_rings};
+use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_basics::UnixMillis;
 use eyrie_catalog::catalog::{Remains, UNKNOWN_CLUSTER};
 use eyrie_catalog::encryption::UNKNOWN_KEY;
@@ -51,8 +51,8 @@ pub struct CatalogPlan {
 /// The archive has a catalog, a writer or no snapshot; a private key is missing; the bucket failed.
 #[boxed(?Send)]
 pub async fn prepare(archive: &Archive, config: &Config) -> Result<CatalogPlan> {
-    let bucket = archive.bucket();
-    match archive.expecting(None).read_catalog().await.map(|reading| reading.catalog) {
+    let bucket = archive.unguarded().bucket();
+    match archive.unguarded().expecting(None).read_catalog().await.map(|reading| reading.catalog) {
         Ok(catalog) if catalog.is_rebuilt() => {
             return Ok(CatalogPlan {
                 catalog,
@@ -113,10 +113,10 @@ pub async fn prepare(archive: &Archive, config: &Config) -> Result<CatalogPlan> 
 /// Another writer came first, or a bucket failed.
 #[boxed(?Send)]
 pub async fn write(archive: &Archive, plan: &CatalogPlan, reporter: &Reporter) -> Result<()> {
-    let (bucket, mut catalog) = (archive.bucket(), plan.catalog.clone());
+    let (bucket, mut catalog) = (archive.unguarded().bucket(), plan.catalog.clone());
     if !plan.is_written {
         // reading the files may have taken hours
-        if archive.expecting(None).read_recent_catalog().await.is_ok() {
+        if archive.unguarded().expecting(None).read_recent_catalog().await.is_ok() {
             return Err(has_catalog(bucket));
         }
         let (name, state) = catalog.checkpoint_file();
@@ -129,7 +129,7 @@ pub async fn write(archive: &Archive, plan: &CatalogPlan, reporter: &Reporter) -
         catalog.commit(record)?;
     }
     let options = &archive.writer_options();
-    archive.move_pin(&catalog, !plan.is_written)?;
+    archive.unguarded().move_pin(&catalog, !plan.is_written)?;
 
     // last, since without the checkpoint it would describe an empty archive
     let first = catalog.draft_first_record()?;
@@ -143,7 +143,7 @@ pub async fn write(archive: &Archive, plan: &CatalogPlan, reporter: &Reporter) -
 
 /// Objects outlast the snapshots of their time, so keys that open all snapshots may not open them.
 async fn count_unopened_objects(archive: &Archive, catalog: &Catalog) -> Result<u64> {
-    let bucket = archive.bucket();
+    let bucket = archive.unguarded().bucket();
     let index = index::rebuild::read(bucket, catalog, None, &archive.identities).await?.index;
     let checks = futures::stream::iter(index.entries())
         .map(|entry| async move { download::needs_another_key(bucket, &archive.identities, &entry).await });

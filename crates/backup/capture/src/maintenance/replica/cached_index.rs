@@ -1,7 +1,7 @@
 //! An object index that follows its archive by reading only the new index files, and knows which paths have changed.
 
 use eyrie_archive::Result;
-use eyrie_archive::archive::index::{read_index, unusable_index};
+use eyrie_archive::unguarded::index::{read_index, unusable_index};
 use eyrie_catalog::{Catalog, Index, Seq, SourcePath, StoredPath};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::PagedSet;

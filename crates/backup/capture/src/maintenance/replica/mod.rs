@@ -14,11 +14,11 @@ pub(crate) mod transfer;
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::archive::catalog::{self, OpenOptions, Writer, is_guest};
-use eyrie_archive::archive::running_backup::is_active;
-use eyrie_archive::archive::traces;
 use eyrie_archive::config::Config;
-use eyrie_archive::{Archive, Error, ErrorKind, Result, Unguarded, progress};
+use eyrie_archive::running_backup::is_active;
+use eyrie_archive::unguarded;
+use eyrie_archive::unguarded::catalog::{self, OpenOptions, Writer, is_guest};
+use eyrie_archive::{Archive, Error, ErrorKind, Result, progress, traces};
 use eyrie_catalog::holds::Label;
 use eyrie_catalog::limits::RECORD_BYTES_MAX;
 use eyrie_catalog::record::{Migrated, Opened};
@@ -105,7 +105,7 @@ impl Copier {
 
     /// The replica, with the pin of this configuration and without private keys.
     pub fn replica(&self, config: &Config) -> Archive {
-        Archive::in_bucket(config, self.replica.clone())
+        unguarded::open_with_pin(config, self.replica.clone())
     }
 
     /// The address of the replica.
@@ -153,7 +153,11 @@ impl Copier {
                 Ok(false) => {}
                 Err(error) if error.kind == ErrorKind::TakenOver => {}
                 Err(error) => {
-                    return Err(error.context(format!("cannot copy {} to {}", self.origin.bucket(), self.replica)));
+                    return Err(error.context(format!(
+                        "cannot copy {} to {}",
+                        self.origin.unguarded().bucket(),
+                        self.replica
+                    )));
                 }
             }
         }
@@ -164,7 +168,8 @@ impl Copier {
     /// A round only compares catalogs, so it does not notice that the replica's bucket was emptied.
     async fn probe(&mut self) -> Result<()> {
         let Some(catalog) = self.catalog() else { return Ok(()) };
-        let found = Archive::of_writer(&self.replica, &self.options).probe(catalog).await.map_err(about_replica)?;
+        let found =
+            unguarded::open_for_writer(&self.replica, &self.options).probe(catalog).await.map_err(about_replica)?;
         self.fault = found.map(|files| format!("in the replica, {files}"));
         Ok(())
     }
@@ -172,7 +177,7 @@ impl Copier {
     /// Records all files that the replica has lost, so that the next round copies them again.
     async fn record_lost_files(&mut self, reporter: &Reporter) -> Result<()> {
         self.fault.iter().for_each(|fault| reporter.warn(format!("{fault}; checking all files of the replica now")));
-        let replica = Archive::of_writer(&self.replica, &self.options);
+        let replica = unguarded::open_for_writer(&self.replica, &self.options);
         let report =
             verify(&replica, CheckDepth::Structure, &progress::Reporter::none()).await.map_err(about_replica)?;
         self.record(report.records()).await
@@ -250,7 +255,7 @@ impl Copier {
     }
 
     async fn read_replica(&self) -> Result<Reading> {
-        Archive::of_writer(&self.replica, &self.options).read_catalog().await
+        unguarded::open_for_writer(&self.replica, &self.options).read_catalog().await
     }
 
     /// Becomes the replica's writer. Writes nothing unless the replica belongs to this origin.
@@ -318,9 +323,12 @@ impl Copier {
         };
 
         if let Some(position) = known.position
-            && let Some(content) =
-                catalog::read_file(self.origin.bucket(), &names::record(position.head.seq), RECORD_BYTES_MAX as u64)
-                    .await?
+            && let Some(content) = catalog::read_file(
+                self.origin.unguarded().bucket(),
+                &names::record(position.head.seq),
+                RECORD_BYTES_MAX as u64,
+            )
+            .await?
         {
             replica::check_pinned_record(replica, &content)?;
         }

@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use eyrie_archive::archive::download;
-use eyrie_archive::archive::index::is_damage;
-use eyrie_archive::archive::pack::{PackWriter, decode_contents};
-use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_archive::damage::is_index_damage;
+use eyrie_archive::unguarded::download;
+use eyrie_archive::unguarded::pack::{PackWriter, decode_contents};
+use eyrie_archive::{Error, ErrorKind, Result, content};
 use eyrie_catalog::Entry;
 use eyrie_catalog::names::{self, PackId};
 use eyrie_catalog::packs::pack_of;
@@ -143,7 +143,7 @@ impl Source<'_> {
     async fn read(&mut self, stored: &Stored, is_second_attempt: bool) -> Result<Result<Bytes, String>> {
         if pack_of(stored) != Some(self.pack) {
             return match read_alone(self.bucket, stored).await {
-                Err(error) if is_damage(&error) => Ok(Err(error.what())),
+                Err(error) if is_index_damage(&error) => Ok(Err(error.what())),
                 read => read.map(Ok),
             };
         }
@@ -159,6 +159,6 @@ impl Source<'_> {
 }
 
 async fn read_alone(bucket: &Bucket, stored: &Stored) -> Result<Bytes> {
-    let content = download::joined(download::open_stored(bucket, stored).await?.bytes).await?;
+    let content = content::joined(download::open_stored(bucket, stored).await?.bytes).await?;
     if stored.hash.matches(&content) { Ok(content) } else { Err(Error::damaged(&stored.path, "checksum mismatch")) }
 }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_archive::archive::catalog::Writer;
-use eyrie_archive::archive::index::{read_index, rebuild, store_sorted};
-use eyrie_archive::archive::key_rings;
-use eyrie_archive::{Archive, Error, ErrorKind, Result, Unguarded, progress};
+use eyrie_archive::unguarded::catalog::Writer;
+use eyrie_archive::unguarded::index::{read_index, rebuild, store_sorted};
+use eyrie_archive::unguarded::key_rings;
+use eyrie_archive::{Archive, Error, ErrorKind, Result, progress};
 use eyrie_catalog::catalog::Piece;
 use eyrie_catalog::record::CopiedItem;
 use eyrie_catalog::replica::{
@@ -129,7 +129,7 @@ impl Round<'_> {
 
     /// `None` if the origin has deleted an index file since its catalog was read.
     async fn plan_objects(&mut self, kept: &[Kept], copied: &PagedSet<StoredPath>) -> Result<Option<ObjectChanges>> {
-        if let Err(error) = self.objects.theirs.refresh(self.origin.bucket(), self.catalog).await {
+        if let Err(error) = self.objects.theirs.refresh(self.origin.unguarded().bucket(), self.catalog).await {
             let is_replaced = error.kind == ErrorKind::IndexDamaged
                 && !index_files(&self.origin.read_catalog().await?.catalog).starts_with(&index_files(self.catalog));
             return if is_replaced { Ok(None) } else { Err(error.context("the original archive")) };
@@ -169,7 +169,8 @@ impl Round<'_> {
                 failed.insert(file.from, what);
             }
         };
-        let written = transfer_all((self.origin.bucket(), self.writer.bucket()), files, objects, &mut take).await?;
+        let written =
+            transfer_all((self.origin.unguarded().bucket(), self.writer.bucket()), files, objects, &mut take).await?;
         self.report.files += written.files;
         self.report.bytes += written.bytes;
 
@@ -185,7 +186,13 @@ impl Round<'_> {
 
     /// Whether the origin's retention explains one of the failures. Fails if the origin is gone.
     async fn has_expired_any(&self, failed: &Unusable) -> Result<bool> {
-        let now = self.origin.expecting(Some(self.catalog.head())).read_catalog().await?.whole_but_checkpoints()?;
+        let now = self
+            .origin
+            .unguarded()
+            .expecting(Some(self.catalog.head()))
+            .read_catalog()
+            .await?
+            .whole_but_checkpoints()?;
         if now.head() == self.catalog.head() {
             return Ok(false);
         }
@@ -200,7 +207,7 @@ impl Round<'_> {
         if objects.is_empty() || index_files(&now) == index_files(self.catalog) {
             return Ok(false);
         }
-        let index = read_index(self.origin.bucket(), &now).await?;
+        let index = read_index(self.origin.unguarded().bucket(), &now).await?;
         let stored = |index: &eyrie_catalog::Index, path: &StoredPath, source| {
             index.versions(source).map(|entry| entry.stored.clone()).find(|stored| stored.path == *path)
         };

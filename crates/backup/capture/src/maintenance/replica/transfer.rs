@@ -1,7 +1,8 @@
 //! Copies stored files and packed objects between archives, byte for byte.
 
-use eyrie_archive::archive::download::{self, Check};
-use eyrie_archive::archive::index::is_damage;
+use eyrie_archive::content::{self, Check};
+use eyrie_archive::damage::is_index_damage;
+use eyrie_archive::unguarded::download;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_catalog::packs::{each_pack, pack_of};
 use eyrie_catalog::record::Stored;
@@ -90,7 +91,7 @@ async fn stream(from: &Bucket, to: &Bucket, file: &FileCopy) -> Result<Transfer>
     let theirs = Stored { path: file.from.clone(), ..file.to.clone() };
     let reading = if pack_of(&theirs).is_some() {
         match download::open_stored(from, &theirs).await {
-            Err(error) if is_damage(&error) => return Ok(Transfer::Unusable(error.what())),
+            Err(error) if is_index_damage(&error) => return Ok(Transfer::Unusable(error.what())),
             reading => reading?,
         }
     } else {
@@ -103,7 +104,7 @@ async fn stream(from: &Bucket, to: &Bucket, file: &FileCopy) -> Result<Transfer>
     }
 
     let check = Check::of(file.to.hash);
-    let bytes = download::verified(reading.bytes.map_err(Error::from).boxed(), file.from.to_string(), check);
+    let bytes = content::verified(reading.bytes.map_err(Error::from).boxed(), file.from.to_string(), check);
     match to.write_unhashed(file.to.path.as_str(), bytes, file.to.len).await {
         Err(error) if error.kind == ErrorKind::Damaged => Ok(Transfer::Unusable(error.cause)),
         written => written.map(|()| Transfer::Copied),

@@ -5,9 +5,9 @@
 
 use std::time::{Duration, Instant};
 
-use eyrie_archive::archive::catalog::{self, is_dead};
-use eyrie_archive::archive::running_backup::FOLDER;
 use eyrie_archive::findings::Remedy;
+use eyrie_archive::running_backup::FOLDER;
+use eyrie_archive::unguarded::catalog::{self, is_dead};
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_catalog::limits::FORMAT;
 use eyrie_catalog::{Sha256, WriterId};

@@ -10,11 +10,11 @@ pub(crate) mod files;
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::archive::catalog::{Writer, is_dead, is_guest};
-use eyrie_archive::archive::index::rebuild::Rebuilt;
-use eyrie_archive::archive::running_backup::is_active;
 use eyrie_archive::limits::WRITER_QUIET;
-use eyrie_archive::{Archive, Error, ErrorKind, Result, Unguarded};
+use eyrie_archive::running_backup::is_active;
+use eyrie_archive::unguarded::catalog::{Writer, is_dead, is_guest};
+use eyrie_archive::unguarded::index::rebuild::Rebuilt;
+use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_basics::UnixMillis;
 use eyrie_catalog::retention::check_forget;
 use eyrie_catalog::{Catalog, Policy, RecordBody, WriterId};
@@ -114,7 +114,7 @@ fn still_applies(catalog: &Catalog, record: &RecordBody) -> Result<bool> {
 /// # Errors
 /// As [`record`].
 pub async fn record_without_pinning(archive: &Archive, records: Vec<RecordBody>) -> Result<()> {
-    record(&archive.expecting(archive.pinned()).taking_over(false), records).await
+    record(&archive.unguarded().expecting(archive.pinned()).taking_over(false), records).await
 }
 
 /// Counts how often a guest was replaced.
@@ -134,7 +134,7 @@ impl Attempts {
 /// Sends a request to the running backup, or becomes the writer if there is none.
 #[boxed]
 pub(crate) async fn route(archive: &Archive, request: &Request) -> Result<Route> {
-    let bucket = archive.bucket();
+    let bucket = archive.unguarded().bucket();
     let options = &archive.writer_options();
     if options.take_over {
         return Ok(Route::Direct(Box::new(Writer::join(bucket, options).await?)));

@@ -1,7 +1,7 @@
 //! Lost records that the user has accepted are no longer damage: nothing can repair them, and nothing needs them.
 
-use eyrie_archive::archive::catalog::read_record;
-use eyrie_archive::{Archive, Result, Unguarded};
+use eyrie_archive::unguarded::catalog::read_record;
+use eyrie_archive::{Archive, Result};
 use eyrie_catalog::{Catalog, Damage, RecordBody, Seq};
 
 /// The damage without those records. A writer notes them in its first record, and writes a checkpoint next.
@@ -17,7 +17,7 @@ pub async fn leave_out(archive: &Archive, catalog: &Catalog, mut damage: Vec<Dam
         if !damage.iter().filter_map(Damage::lost_range).any(|(_, to)| to < *checkpoint) {
             continue;
         }
-        let before = read_record(archive.bucket(), Seq(checkpoint.0.saturating_sub(1))).await?;
+        let before = read_record(archive.unguarded().bucket(), Seq(checkpoint.0.saturating_sub(1))).await?;
         let Some(RecordBody::WriterTookOver(takeover)) = before.map(|record| record.what) else { continue };
 
         // the first record can be repaired

@@ -1,9 +1,10 @@
 //! Checks each file: whether it exists, with the recorded length and content.
 
-use eyrie_archive::archive::download;
-use eyrie_archive::archive::index::{is_damage, read_lines};
+use eyrie_archive::damage::{self, is_index_damage};
 use eyrie_archive::progress::{Event, Reporter};
-use eyrie_archive::{Archive, Error, ErrorKind, Result, Unguarded};
+use eyrie_archive::unguarded::download;
+use eyrie_archive::unguarded::index::read_lines;
+use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_catalog::packs::{each_pack, pack_of};
 use eyrie_catalog::record::Stored;
 use eyrie_catalog::verify::{Check, Listing, VerifyPlan};
@@ -34,7 +35,7 @@ impl CheckResult {
     pub(super) fn into_damage(self, stored: &Stored) -> Option<String> {
         match self {
             Self::Wrong(what) => Some(what),
-            Self::Frozen => Some(download::FROZEN.into()),
+            Self::Frozen => Some(damage::FROZEN.into()),
             Self::OtherHash(found) => {
                 Some(format!("checksum mismatch: its {} is {found}, not {}", found.kind(), stored.hash))
             }
@@ -55,7 +56,7 @@ pub(super) async fn index(bucket: &Bucket, catalog: &Catalog, seen: &mut Finding
         let result = match outcome {
             Ok(()) => CheckResult::Well,
             // the error names the part
-            Err(error) if has_parts && is_damage(&error) => CheckResult::Wrong(error.what()),
+            Err(error) if has_parts && is_index_damage(&error) => CheckResult::Wrong(error.what()),
             Err(error) => failed(error),
         };
         seen.take(&piece.stored, result);
@@ -108,7 +109,7 @@ async fn check_file(bucket: &Bucket, check: Check) -> (Check, CheckResult) {
 
 /// Reads one file or packed object, and returns its damage; `None` if it is intact or can't be checked.
 pub async fn find_damage(archive: &Archive, stored: &Stored) -> Option<String> {
-    read(archive.bucket(), stored).await.into_damage(stored)
+    read(archive.unguarded().bucket(), stored).await.into_damage(stored)
 }
 
 async fn ask(bucket: &Bucket, stored: &Stored) -> CheckResult {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use eyrie_archive::Result;
-use eyrie_archive::archive::download::FROZEN;
+use eyrie_archive::damage::FROZEN;
 use eyrie_catalog::names::PackId;
 use eyrie_catalog::packs::packs_in_use;
 use eyrie_catalog::record::Stored;

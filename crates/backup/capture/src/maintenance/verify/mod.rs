@@ -22,10 +22,10 @@ pub mod slices;
 use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::archive::index::dependent_revisions;
-use eyrie_archive::archive::key_rings;
 use eyrie_archive::progress::Reporter;
-use eyrie_archive::{Archive, Result, Unguarded};
+use eyrie_archive::unguarded::index::dependent_revisions;
+use eyrie_archive::unguarded::key_rings;
+use eyrie_archive::{Archive, Result};
 use eyrie_catalog::record::{Depth, Verified};
 use eyrie_catalog::verify::{Coverage, Listing, VerifyPlan, verify_plan};
 use eyrie_catalog::{Catalog, Damage, Index, Reading, Seq, StoredPath};
@@ -87,8 +87,8 @@ async fn verify_state(
 ) -> Result<Report> {
     let began = Instant::now();
     // a running backup moves the pin beyond the catalog that is checked
-    let archive = archive.expecting(archive.pinned());
-    let bucket = archive.bucket();
+    let archive = archive.unguarded().expecting(archive.pinned());
+    let bucket = archive.unguarded().bucket();
     let Reading { catalog, mut damage } = archive.read_catalog().await?;
     let mut seen = Findings::default();
     seen.known.extend(catalog.damaged().map(|(path, _)| path.clone()));

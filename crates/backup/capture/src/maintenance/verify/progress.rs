@@ -3,9 +3,8 @@
 
 use std::path::PathBuf;
 
-use eyrie_archive::Result;
-use eyrie_archive::archive::catalog::read_file;
-use eyrie_archive::archive::state_file;
+use eyrie_archive::unguarded::catalog::read_file;
+use eyrie_archive::{Result, state_file};
 use eyrie_basics::UnixMillis;
 use eyrie_catalog::limits::RECORD_BYTES_MAX;
 use eyrie_catalog::verify::PassProgress;

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use eyrie_archive::Result;
-use eyrie_archive::archive::catalog::{read_file, read_record};
+use eyrie_archive::unguarded::catalog::{read_file, read_record};
 use eyrie_catalog::catalog::is_history_file;
 use eyrie_catalog::limits::{HISTORY_FILE_BYTES_MAX, RECORD_BYTES_MAX};
 use eyrie_catalog::record::Stored;

@@ -6,9 +6,9 @@
 //! The shards record nothing. The final step reads what they found damaged again, so its report is an ordinary one.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::archive::catalog;
 use eyrie_archive::progress::Reporter;
-use eyrie_archive::{Archive, Error, ErrorKind, Result, Unguarded};
+use eyrie_archive::unguarded::catalog;
+use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_basics::UnixMillis;
 use eyrie_catalog::limits::RECORD_BYTES_MAX;
 use eyrie_catalog::record::Depth;
@@ -39,7 +39,7 @@ type ShardOutcome = Result<ShardResult, Option<&'static str>>;
 pub async fn verify_shard(archive: &Archive, shard: Shard, reporter: &Reporter) -> Result<(Report, bool)> {
     // nothing is written to an address without an archive
     archive.read_catalog().await?;
-    let bucket = archive.bucket();
+    let bucket = archive.unguarded().bucket();
     // an earlier result must not stand in for a run that fails; it also shows at once whether results can be written
     bucket.update(&name(shard), "{}".into()).await?;
 
@@ -78,7 +78,7 @@ pub async fn finish(archive: &Archive, count: u32, reporter: &Reporter) -> Resul
     let mut results = Vec::new();
     let mut faults = Vec::new();
     for shard in (1..=count).map(|number| Shard { number, count }) {
-        match read_result(archive.bucket(), &catalog, shard).await? {
+        match read_result(archive.unguarded().bucket(), &catalog, shard).await? {
             Ok(result) => results.push(result),
             Err(why) => faults.push((shard, why)),
         }
@@ -86,7 +86,7 @@ pub async fn finish(archive: &Archive, count: u32, reporter: &Reporter) -> Resul
 
     let Some(done) = ShardsDone::of(&results) else { return Err(incomplete(&catalog, count, &faults)) };
     let shard_bytes = done.bytes;
-    let archive = archive.expecting(Some(catalog.head()));
+    let archive = archive.unguarded().expecting(Some(catalog.head()));
     let mut report = verify_state(&archive, CheckDepth::Data, Some(Coverage::AfterShards(done)), reporter).await?;
     report.bytes = report.bytes.saturating_add(shard_bytes);
     Ok(report)
@@ -125,7 +125,7 @@ fn incomplete(catalog: &Catalog, count: u32, faults: &[(Shard, Option<&str>)]) -
 /// Withdraws the results after they were recorded, so that no later verification counts them again.
 #[boxed]
 pub async fn remove_results(archive: &Archive, count: u32) {
-    let bucket = archive.bucket();
+    let bucket = archive.unguarded().bucket();
     for name in (1..=count).map(|number| name(Shard { number, count })) {
         if bucket.delete_updated(&name).await.is_err() {
             let _ = bucket.update(&name, WITHDRAWN.into()).await;

@@ -12,9 +12,9 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::archive::index::read_index;
 use eyrie_archive::progress::{Event, Reporter};
-use eyrie_archive::{Archive, ErrorKind, Result, Unguarded};
+use eyrie_archive::unguarded::index::read_index;
+use eyrie_archive::{Archive, ErrorKind, Result};
 use eyrie_basics::UnixMillis;
 use eyrie_catalog::packs::pack_of;
 use eyrie_catalog::verify::{Check, Coverage, PassProgress, Position, file_of};
@@ -89,7 +89,7 @@ impl Pass {
     /// Whether this or another machine has left a pass to continue.
     #[boxed(?Send)]
     pub async fn is_unfinished(&self, archive: &Archive) -> bool {
-        self.store.load(archive.bucket()).await.is_some()
+        self.store.load(archive.unguarded().bucket()).await.is_some()
     }
 
     /// Whether a slice was committed that was not the last.
@@ -105,7 +105,7 @@ impl Pass {
     pub async fn read_slice(&mut self, archive: &Archive, time: Duration, reporter: &Reporter) -> Result<Slice> {
         let (known, queue, has_caught_up) = match self.take_recent_state() {
             Some(state) => (Some(state.progress), state.queue, state.has_caught_up),
-            None => (self.store.load(archive.bucket()).await, None, false),
+            None => (self.store.load(archive.unguarded().bucket()).await, None, false),
         };
         let is_plan_new = queue.is_none();
         let (mut progress, mut queue) = match (known, queue) {
@@ -114,7 +114,7 @@ impl Pass {
         };
 
         let bytes_before = queue.bytes;
-        let bucket = archive.bucket().with_purpose(Purpose::Verification);
+        let bucket = archive.unguarded().bucket().with_purpose(Purpose::Verification);
         let suspects = self.read_files(&bucket, &mut progress, &mut queue, time, reporter).await?;
         let (bytes, files_left) = (bytes_before - queue.bytes, queue.files);
 
@@ -144,7 +144,7 @@ impl Pass {
     /// Accepts a slice whose report was recorded, and stores the progress. Returns the report.
     #[boxed(?Send)]
     pub async fn commit(&mut self, archive: &Archive, slice: Slice) -> Option<Report> {
-        let bucket = archive.bucket();
+        let bucket = archive.unguarded().bucket();
         let state = (!slice.is_last).then_some(slice.state);
         self.store.save(bucket, state.as_ref().map(|state| &state.progress)).await;
         self.state = state;
@@ -155,7 +155,7 @@ impl Pass {
     #[boxed(?Send)]
     pub async fn discard(&mut self, archive: &Archive) {
         self.state = None;
-        self.store.save(archive.bucket(), None).await;
+        self.store.save(archive.unguarded().bucket(), None).await;
     }
 
     /// An operator may have paused the job for long, while this process went on.
@@ -216,7 +216,7 @@ impl Pass {
 
 /// Plans what `known` has left to read, or a new pass if that can't be continued.
 async fn plan(archive: &Archive, known: Option<PassProgress>) -> Result<(PassProgress, Queue)> {
-    let bucket = archive.bucket();
+    let bucket = archive.unguarded().bucket();
     let catalog = archive.read_catalog().await?.catalog;
     let (index, is_index_whole) = readable_index(bucket, &catalog).await?;
 
@@ -295,7 +295,7 @@ async fn leave_out_expired(archive: &Archive, files: BTreeSet<StoredPath>) -> Re
         return Ok(files);
     }
     let catalog = archive.read_catalog().await?.catalog;
-    let (index, is_index_whole) = readable_index(archive.bucket(), &catalog).await?;
+    let (index, is_index_whole) = readable_index(archive.unguarded().bucket(), &catalog).await?;
     if !is_index_whole {
         return Ok(files);
     }

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use eyrie_archive::archive::pack::PackWriter;
 use eyrie_archive::milvus_bucket::MilvusBucket;
 use eyrie_archive::progress::{Count, Event, Reporter};
-use eyrie_archive::{Archive, Error, ErrorKind, Result, Unguarded};
+use eyrie_archive::unguarded::pack::PackWriter;
+use eyrie_archive::{Archive, Error, ErrorKind, Result, unguarded};
 use eyrie_catalog::receipts::{ListedFile, Receipt, ShardCopy};
 use eyrie_catalog::{Index, Shard};
 use eyrie_milvus_formats::References;

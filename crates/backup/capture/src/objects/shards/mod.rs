@@ -12,9 +12,9 @@ mod copying;
 mod receipts;
 mod share;
 
-use eyrie_archive::archive::{catalog, traces};
 use eyrie_archive::findings::Remedy;
-use eyrie_archive::{Archive, Error, ErrorKind, Result, Unguarded};
+use eyrie_archive::unguarded::catalog;
+use eyrie_archive::{Archive, Error, ErrorKind, Result, traces};
 use eyrie_catalog::Catalog;
 use eyrie_catalog::receipts::has_first_backup;
 use eyrie_object_storage::bucket::Bucket;
@@ -39,7 +39,7 @@ pub(crate) async fn pending_receipts(archive: &Bucket, catalog: &Catalog) -> Res
 /// # Errors
 /// [`ErrorKind::Request`], [`ErrorKind::WriterActive`]; the archive can't be read.
 pub(crate) async fn check_archive(opened: &Archive) -> Result<Option<Catalog>> {
-    let archive = opened.bucket();
+    let archive = opened.unguarded().bucket();
     let catalog = match opened.read_recent_catalog().await {
         Err(error) if error.kind == ErrorKind::NoArchive => {
             return traces::check_unused(archive, true).await.map(|()| None);

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::UNIX_EPOCH;
 
-use eyrie_archive::archive::catalog;
-use eyrie_archive::archive::index::is_damage;
+use eyrie_archive::damage::is_index_damage;
+use eyrie_archive::unguarded::catalog;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_catalog::receipts::{ListedFile, Receipt, ReceiptName, ShardCopy};
 use eyrie_catalog::{Shard, names};
@@ -151,7 +151,7 @@ impl Confirmed {
 /// `None` for a receipt that is missing or damaged.
 async fn read(archive: Bucket, file: ReceiptFile) -> Result<(ReceiptFile, Option<Receipt>)> {
     let bytes = match archive.read_max(&file.key, RECEIPT_LEN_MAX as u64).await.map_err(Error::from) {
-        Err(error) if is_damage(&error) => return Ok((file, None)),
+        Err(error) if is_index_damage(&error) => return Ok((file, None)),
         bytes => bytes?,
     };
     let plain = zstd::bulk::decompress(&bytes, RECEIPT_LEN_MAX).ok();

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_archive::archive::cut_files::names_existing_files;
+use eyrie_archive::cut_files::names_existing_files;
 use eyrie_catalog::limits::NAMED_MAX;
 use eyrie_catalog::record::{HoleCause, HoleFound, MissingObject};
 use eyrie_catalog::{Revision, Seq, SourcePath};

@@ -1,7 +1,7 @@
 //! The archive's object index, prepared for the tracker.
 
-use eyrie_archive::archive::cut_files::{SuspectFiles, names_existing_files};
-use eyrie_archive::archive::zeroed_logs::is_zeroed_log;
+use eyrie_archive::cut_files::{SuspectFiles, names_existing_files};
+use eyrie_archive::zeroed_logs::is_zeroed_log;
 use eyrie_catalog::index::Proof;
 use eyrie_catalog::names::Version;
 use eyrie_catalog::record::HoleFound;

@@ -20,9 +20,9 @@ mod turn;
 use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::archive::running_backup::is_backup_running;
-use eyrie_archive::archive::setup::Setup;
 use eyrie_archive::config::Config;
+use eyrie_archive::running_backup::is_backup_running;
+use eyrie_archive::setup::Setup;
 use eyrie_archive::{Archive, Error, ErrorKind, RequestedPoint, Result};
 use eyrie_catalog::record::ComparisonTurn;
 use eyrie_catalog::{Catalog, Scope};

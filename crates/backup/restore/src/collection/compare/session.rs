@@ -1,6 +1,6 @@
 //! Compares one collection: asks Milvus, waits for the row log, and rules out harmless causes of a difference.
 
-use eyrie_archive::archive::archive_reader::KeySpace;
+use eyrie_archive::key_space::KeySpace;
 use eyrie_archive::{HeldFiles, Result};
 use eyrie_catalog::PointInTime;
 use eyrie_milvus_client::flush::collection_id;

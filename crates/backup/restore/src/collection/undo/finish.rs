@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eyrie_archive::archive::rows::last_of;
 use eyrie_archive::findings::Remedy;
+use eyrie_archive::rows::last_of;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_catalog::UnixMillis;
 use eyrie_milvus_formats::ids::HybridTs;

@@ -7,9 +7,9 @@ use std::fs::{File, TryLockError};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use eyrie_archive::archive::pin::state_folder;
-use eyrie_archive::archive::rows::millis_of;
 use eyrie_archive::config::Config;
+use eyrie_archive::pin::state_folder;
+use eyrie_archive::rows::millis_of;
 use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_catalog::UnixMillis;
 use eyrie_disk::atomic;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use eyrie_archive::archive::rows::millis_of;
+use eyrie_archive::rows::millis_of;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_milvus_formats::ids::{HybridTs, PartitionId};
 use eyrie_milvus_formats::salvage::PrimaryKey;

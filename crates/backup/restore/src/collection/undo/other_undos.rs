@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use eyrie_archive::archive::rows::{last_of, millis_of};
+use eyrie_archive::rows::{last_of, millis_of};
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_catalog::UnixMillis;
 use eyrie_milvus_formats::ids::HybridTs;

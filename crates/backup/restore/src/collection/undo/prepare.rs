@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::archive::archive_reader::KeySpace;
-use eyrie_archive::archive::pin::state_folder;
-use eyrie_archive::archive::rows::{last_of, millis_of};
 use eyrie_archive::config::Config;
 use eyrie_archive::findings::Remedy;
+use eyrie_archive::key_space::KeySpace;
 use eyrie_archive::limits::MILVUS_CLOCK_LEAD_MAX_MS;
+use eyrie_archive::pin::state_folder;
+use eyrie_archive::rows::{last_of, millis_of};
 use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_catalog::{PointInTime, Revision, TimelineId, UnixMillis};
 use eyrie_milvus_client::rows::{self, LiveCollection};

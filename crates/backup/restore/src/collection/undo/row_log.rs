@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use eyrie_archive::archive::rows::{RowCache, last_of, millis_of};
-use eyrie_archive::archive::running_backup::request_renewal;
 use eyrie_archive::findings::Remedy;
 use eyrie_archive::limits::MILVUS_CLOCK_LEAD_MAX_MS;
+use eyrie_archive::rows::{RowCache, last_of, millis_of};
+use eyrie_archive::running_backup::request_renewal;
 use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_catalog::record::{RowFile, RowMark};
 use eyrie_catalog::{Reading, Revision, TimelineId, UnixMillis};

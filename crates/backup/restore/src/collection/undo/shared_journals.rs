@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-pub(super) use eyrie_archive::archive::undo_files::FOLDER;
+pub(super) use eyrie_archive::undo_files::FOLDER;
 use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_catalog::Catalog;
 use eyrie_catalog::names::Encoding;
@@ -98,11 +98,11 @@ async fn read(archive: &Archive, name: &str) -> Result<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
+    use eyrie_archive::unguarded;
     use eyrie_catalog::record::{Opened, Source};
     use eyrie_catalog::{ArchiveId, UnixMillis, WriterId};
     use eyrie_object_storage::bucket::Bucket;
     use eyrie_object_storage::crypto::Identities;
-    use eyrie_unguarded::Unguarded;
 
     use super::*;
 
@@ -114,9 +114,9 @@ mod tests {
         let (id, writer) = (ArchiveId::new("archive").unwrap(), WriterId::new("writer").unwrap());
         let catalog = Catalog::begin(Catalog::open(id, writer, UnixMillis::now(), opened).unwrap()).unwrap();
 
-        let journals = SharedJournals::new(&Archive::of(&bucket), &catalog).unwrap();
+        let journals = SharedJournals::new(&unguarded::open(&bucket), &catalog).unwrap();
         journals.store_running("1.running", b"hashes".to_vec()).await.unwrap();
-        assert!(read(&Archive::of(&bucket), "1.running").await.is_err());
-        assert_eq!(read(&Archive::without_pin(bucket, &key), "1.running").await.unwrap(), b"hashes");
+        assert!(read(&unguarded::open(&bucket), "1.running").await.is_err());
+        assert_eq!(read(&unguarded::open_with_keys(bucket, &key), "1.running").await.unwrap(), b"hashes");
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::archive::rows::millis_of;
+use eyrie_archive::rows::millis_of;
 use eyrie_archive::{Archive, Result};
 use eyrie_catalog::{PointInTime, Reading, UnixMillis};
 use eyrie_milvus_formats::ids::HybridTs;

@@ -8,12 +8,12 @@
 //!
 //! If there are many, one listing at the end confirms them all. Otherwise each is confirmed after its write.
 
-use eyrie_archive::archive::download::{self, is_damage};
-use eyrie_archive::archive::neighbors::{StoredObject, in_reading_order};
-use eyrie_archive::archive::relocation::CurrentIndex;
+use eyrie_archive::damage::is_damage;
 use eyrie_archive::findings::Remedy;
 use eyrie_archive::limits::{CHECKED_BY_LISTING_MIN, LISTED_PER_REQUEST};
-use eyrie_archive::{Error, ErrorKind, HeldFiles, Result};
+use eyrie_archive::neighbors::{StoredObject, in_reading_order};
+use eyrie_archive::relocation::CurrentIndex;
+use eyrie_archive::{Error, ErrorKind, HeldFiles, Result, content};
 use eyrie_catalog::{Entry, SourcePath, names};
 use eyrie_milvus_formats::rebuild::is_derived;
 use eyrie_object_storage::bucket::Stat;
@@ -147,7 +147,7 @@ impl Copying<'_> {
         }
 
         let content = object.stream(archive).await?;
-        to.with_any_name().put(&name, download::joined(content).await?).await?;
+        to.with_any_name().put(&name, content::joined(content).await?).await?;
         if self.is_confirmed_by_listing { Ok(None) } else { objects::confirm(to, &name, entry.len).await.map(Some) }
     }
 

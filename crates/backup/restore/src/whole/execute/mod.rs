@@ -14,8 +14,8 @@ use std::fs::File;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::Result;
-use eyrie_archive::archive::archive_reader::{create_temporary, temporary_fault};
 use eyrie_archive::findings::{Loss, Warning};
+use eyrie_archive::scratch::{create_temporary, temporary_fault};
 use eyrie_archive::wording::plural;
 use eyrie_basics::UnixMillis;
 use eyrie_object_storage::progress::Reporter;

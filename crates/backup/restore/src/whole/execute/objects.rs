@@ -1,7 +1,7 @@
 //! Copies objects from the archive to a bucket. The content is verified before it becomes visible. Only a plain file
 //! whose name is free is copied within the store, then verified, and deleted if its hash is wrong.
 
-use eyrie_archive::archive::zeroed_logs::is_zeroed_log;
+use eyrie_archive::zeroed_logs::is_zeroed_log;
 use eyrie_archive::{Error, ErrorKind, HeldFiles, Result};
 use eyrie_catalog::Entry;
 use eyrie_catalog::names::{self, Encoding};

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-use eyrie_archive::archive::archive_reader::nameless;
+use eyrie_archive::scratch::nameless;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_disk::atomic;
 use eyrie_disk::bbolt::Extent;

@@ -21,9 +21,9 @@ use std::sync::mpsc::sync_channel;
 
 use bytes::Bytes;
 use eyrie_api::mvccpb::KeyValue;
-use eyrie_archive::archive::archive_reader::temporary_fault;
-use eyrie_archive::archive::open_tasks::OpenTasks;
 use eyrie_archive::change::{Event, RevisionChanges};
+use eyrie_archive::open_tasks::OpenTasks;
+use eyrie_archive::scratch::temporary_fault;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_catalog::Revision;
 use eyrie_disk::snapshot::{HashKv, SnapshotFile};

@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 
 use bytes::{Buf, BufMut, Bytes};
 use eyrie_archive::Result;
-use eyrie_archive::archive::archive_reader::{create_temporary, temporary_fault};
+use eyrie_archive::scratch::{create_temporary, temporary_fault};
 use eyrie_state::record;
 
 use crate::limits::KEY_BLOCKS;

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use eyrie_archive::archive::archive_reader;
+use eyrie_archive::scratch::create_temporary;
 use eyrie_state::key_sort::{self, FETCHED_AT_ONCE, Sortable};
 use eyrie_state::{Position, record};
 
@@ -203,7 +203,7 @@ impl Runs {
         }
         let file = match &self.file {
             Some(file) => file.clone(),
-            None => self.file.insert(archive_reader::create_temporary(&self.scratch)?.into()).clone(),
+            None => self.file.insert(create_temporary(&self.scratch)?.into()).clone(),
         };
         self.writing = Some(std::thread::spawn(move || {
             let offset = (&*file).stream_position()?;

@@ -1,7 +1,7 @@
 //! The steps with which the backup continues after a restore.
 
-use eyrie_archive::archive::catalog::is_dead;
 use eyrie_archive::findings::{RowWarning, Warning};
+use eyrie_archive::is_dead;
 use eyrie_catalog::WriterId;
 use eyrie_deployment::init::AgentFolder;
 use eyrie_disk::atomic::parent_of;

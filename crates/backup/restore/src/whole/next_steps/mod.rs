@@ -6,8 +6,8 @@ use std::fmt;
 use std::path::Path;
 
 use eyrie_archive::When;
-use eyrie_archive::archive::installation::find_user_name;
 use eyrie_archive::findings::FollowUp;
+use eyrie_archive::installation::find_user_name;
 use eyrie_archive::wording::quoted;
 use eyrie_catalog::{PointInTime, WriterId};
 use eyrie_disk::datadir::DataDirFormat;

@@ -12,10 +12,10 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_archive::archive::cut_files::SuspectFiles;
-use eyrie_archive::archive::zeroed_logs::is_zeroed_log;
+use eyrie_archive::cut_files::SuspectFiles;
 use eyrie_archive::findings::{ObjectDoubt, Remedy, Warning};
 use eyrie_archive::milvus_bucket::local_storage::Nesting;
+use eyrie_archive::zeroed_logs::is_zeroed_log;
 use eyrie_archive::{Error, ErrorKind, HeldFiles, Point, Result};
 use eyrie_catalog::index::Proof;
 use eyrie_catalog::restore::RestoreSteps;

@@ -2,7 +2,7 @@
 //! objects a segment with a manifest needs.
 
 use bytes::Bytes;
-use eyrie_archive::archive::download::is_damage;
+use eyrie_archive::damage::is_damage;
 use eyrie_archive::limits::DOCUMENT_BYTES_MAX;
 use eyrie_archive::{Error, HeldFiles, Result};
 use eyrie_catalog::{Entry, Index, SourcePath};

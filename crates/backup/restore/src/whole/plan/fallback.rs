@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use eyrie_archive::archive::detour::Detour;
+use eyrie_archive::detour::Detour;
 use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_catalog::{Catalog, PointInTime, Reading, Scope, names};
 use eyrie_object_storage::progress::Reporter;

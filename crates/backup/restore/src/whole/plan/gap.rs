@@ -3,9 +3,9 @@
 //! The default is the last complete revision. With the row log, that has all later writes, even those of the missing
 //! objects. Where it has not, the user chooses, and the first advice is the newest revision with what exists.
 
-use eyrie_archive::archive::archive_reader::KeySpace;
-use eyrie_archive::archive::detour::Detour;
+use eyrie_archive::detour::Detour;
 use eyrie_archive::findings::{PartialRestore, Remedy, RowWarning, Warning};
+use eyrie_archive::key_space::KeySpace;
 use eyrie_archive::{Error, ErrorKind, Result, When};
 use eyrie_catalog::{Completeness, PointInTime, Revision};
 use eyrie_milvus_formats::history::{Deployments, Subject};

@@ -3,9 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::archive::readers;
 use eyrie_archive::findings::Warning;
-use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_archive::{Error, ErrorKind, Result, readers};
 use eyrie_milvus_queues::QueueConfig;
 use eyrie_object_storage::bucket::BucketUrl;
 use rustix::fs::{Access, AtFlags, CWD, accessat};

@@ -4,8 +4,8 @@
 //! between two snapshots with different users may have had either, and gets what both allow.
 
 use eyrie_archive::Result;
-use eyrie_archive::archive::archive_reader::invalid_database;
 use eyrie_archive::findings::Warning;
+use eyrie_archive::key_space::invalid_database;
 use eyrie_catalog::catalog::Full;
 use eyrie_catalog::{Catalog, PointInTime, Timeline, UnixMillis};
 

@@ -5,9 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use eyrie_archive::archive::archive_reader::{invalid_database, temporary_fault};
-use eyrie_archive::archive::download::is_damage;
+use eyrie_archive::damage::is_damage;
 use eyrie_archive::findings::{ChangeWarning, Remedy};
+use eyrie_archive::key_space::invalid_database;
+use eyrie_archive::scratch::temporary_fault;
 use eyrie_archive::{Error, ErrorKind, HeldPoint, Result};
 use eyrie_catalog::record::FullTaken;
 use eyrie_catalog::resolve::EndBound;

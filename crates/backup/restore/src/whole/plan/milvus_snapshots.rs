@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eyrie_archive::archive::download::is_damage;
+use eyrie_archive::damage::is_damage;
 use eyrie_archive::findings::Warning;
 use eyrie_archive::{Error, Result};
 use eyrie_catalog::{Entry, Index, Line, Sha256, SourcePath};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_archive::archive::cut_files::SuspectFiles;
+use eyrie_archive::cut_files::SuspectFiles;
 use eyrie_archive::findings::{Remedy, UnknownObjects, Warning};
 use eyrie_archive::milvus_bucket::local_storage::Nesting;
 use eyrie_archive::{Error, ErrorKind, Result};

@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use eyrie_archive::Result;
-use eyrie_archive::archive::cut_files::examine_in_bucket;
+use eyrie_archive::cut_files::examine_in_bucket;
 use eyrie_archive::milvus_bucket::proofs::{is_record, prove_listed};
 use eyrie_catalog::index::Proof;
 use eyrie_catalog::receipts::ListedFile;

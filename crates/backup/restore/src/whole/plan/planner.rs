@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use eyrie_archive::archive::running_backup::is_backup_running;
-use eyrie_archive::archive::setup::Setup;
 use eyrie_archive::findings::{ChangeOutcome, ChangeWarning, Loss, RowWarning, Warning};
+use eyrie_archive::running_backup::is_backup_running;
+use eyrie_archive::setup::Setup;
 use eyrie_archive::{Error, ErrorKind, HeldFiles, HeldPoint, Point, Result};
 use eyrie_catalog::restore::RestoreSteps;
 use eyrie_catalog::{Catalog, Index, Revision, Timeline, UnixMillis};

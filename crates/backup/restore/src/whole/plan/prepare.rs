@@ -5,9 +5,9 @@ use std::ops::RangeInclusive;
 use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::archive::detour::Detour;
-use eyrie_archive::archive::setup::Setup;
+use eyrie_archive::detour::Detour;
 use eyrie_archive::findings::{Loss, Remedy, Warning};
+use eyrie_archive::setup::Setup;
 use eyrie_archive::{Archive, Error, ErrorKind, HeldFiles, HeldPoint, Result, When};
 use eyrie_catalog::{Catalog, Damage, Entry, KeysNeeded, PointInTime, RestoreRequest, Revision, Scope, Seq};
 use eyrie_milvus_formats::ids::CollectionId;
@@ -16,11 +16,11 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
 
 use super::fallback::Attempt;
-use super::metadata::Metadata;
+use super::metadata::{self, Metadata};
 use super::object_choice::ChosenObjects;
 use super::planner::Planner;
 use super::point::{self, Decision};
-use super::{ObjectAction, RestorePlan, metadata, private_keys};
+use super::{ObjectAction, RestorePlan, private_keys};
 use crate::render::{Findings, Operation};
 use crate::whole::live_keys::LiveKeys;
 use crate::whole::next_steps::StepContext;

@@ -1,6 +1,6 @@
 //! Checks before anything is written that the given private keys decrypt a point in time, and names those that lack.
 
-use eyrie_archive::archive::download::{self, is_damage};
+use eyrie_archive::damage::{self, is_damage};
 use eyrie_archive::{Error, ErrorKind, HeldFiles, Result};
 use eyrie_catalog::names::Encoding;
 use eyrie_catalog::{Entry, KeysNeeded};
@@ -25,9 +25,7 @@ pub(super) async fn check(
     let checks = sample.into_iter().map(|entry| async move {
         let checked = match check_header(archive, &entry).await {
             // only the whole file shows whether its header is damaged
-            Err(error) if has_all_keys && download::is_for_other_keys(&error) => {
-                archive.check_object(&entry, true).await
-            }
+            Err(error) if has_all_keys && damage::is_for_other_keys(&error) => archive.check_object(&entry, true).await,
             checked => checked,
         };
         match checked {

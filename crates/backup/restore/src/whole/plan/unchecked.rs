@@ -3,9 +3,9 @@
 //! It relies on the catalog's verdict and on a few lookups. Wherever the keys or the objects to choose could depend on
 //! more, there is no such plan.
 
-use eyrie_archive::Result;
-use eyrie_archive::archive::index::{Lookup, is_damage};
+use eyrie_archive::damage::is_index_damage;
 use eyrie_archive::findings::Warning;
+use eyrie_archive::{Lookup, Result};
 use eyrie_catalog::{Entry, SourcePath};
 use eyrie_milvus_formats::rebuild::is_packed_index;
 use eyrie_milvus_formats::{Layout, LossImpact, ObjectRef, ObjectRoot, References};
@@ -82,7 +82,7 @@ impl Planner<'_> {
             required += count;
             for object in sample.into_iter().filter(|object| !object.name.is_folder()) {
                 let versions = match lookup.versions(&SourcePath::new(object.path)?).await {
-                    Err(error) if is_damage(&error) => return Ok(None),
+                    Err(error) if is_index_damage(&error) => return Ok(None),
                     versions => versions?,
                 };
                 match Entry::version_at(versions, timeline, revision) {

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use eyrie_archive::archive::download::is_damage;
-use eyrie_archive::archive::rows::{FetchedRows, last_of, millis_of};
+use eyrie_archive::damage::is_damage;
 use eyrie_archive::findings::{ChangeOutcome, RowWarning};
 use eyrie_archive::limits::MILVUS_CLOCK_LEAD_MAX_MS;
+use eyrie_archive::rows::{FetchedRows, last_of, millis_of};
 use eyrie_archive::{Error, ErrorKind, HeldFiles, Point, Result, WritesEnd};
 use eyrie_catalog::limits::ROWS_CURRENT_MS;
 use eyrie_catalog::record::{RowFile, RowMark};

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use eyrie_archive::archive::rows::millis_of;
 use eyrie_archive::findings::RowWarning;
+use eyrie_archive::rows::millis_of;
 use eyrie_catalog::UnixMillis;
 use eyrie_catalog::record::RowFile;
 use eyrie_catalog::rows::{RowLog, RowReach};

@@ -1,8 +1,8 @@
 //! Checks a queue that Milvus keeps, and repairs the keys for it.
 
-use eyrie_archive::archive::rows::millis_of;
 use eyrie_archive::findings::{ChangeOutcome, ChangeWarning, QueueWarning, Remedy, Warning};
 use eyrie_archive::queue::list_used_channels;
+use eyrie_archive::rows::millis_of;
 use eyrie_archive::wording::plural;
 use eyrie_archive::{Error, ErrorKind, Result, WritesEnd};
 use eyrie_milvus_formats::QueueKind;

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use eyrie_archive::archive::rows::{last_of, millis_of};
 use eyrie_archive::config::Config;
 use eyrie_archive::findings::{QueueWarning, Remedy, Warning};
 use eyrie_archive::milvus_bucket::open_queue_bucket;
 use eyrie_archive::queue::{has_checkpoints, list_used_channels};
+use eyrie_archive::rows::{last_of, millis_of};
 use eyrie_archive::source::Source;
 use eyrie_archive::{Error, ErrorKind, Result, WritesEnd};
 use eyrie_catalog::{Timeline, UnixMillis};

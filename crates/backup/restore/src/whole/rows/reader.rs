@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use eyrie_archive::archive::download::is_damage;
-use eyrie_archive::archive::rows::{FetchedRows, PartReader};
+use eyrie_archive::damage::is_damage;
+use eyrie_archive::rows::{FetchedRows, PartReader};
 use eyrie_archive::{Error, HeldFiles, Result};
 use eyrie_catalog::StoredPath;
 use eyrie_catalog::record::{RowFile, Stored};

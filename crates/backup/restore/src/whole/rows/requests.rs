@@ -4,12 +4,11 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use eyrie_archive::archive::rows::millis_of;
 use eyrie_archive::findings::RowWarning;
+use eyrie_archive::rows::millis_of;
 use eyrie_milvus_formats::QueueKind;
 use eyrie_milvus_formats::ids::{CollectionId, HybridTs};
-use eyrie_milvus_formats::wal::LaterChanges;
-use eyrie_milvus_formats::wal::{Body, LogMessage, Request, Transactions};
+use eyrie_milvus_formats::wal::{Body, LaterChanges, LogMessage, Request, Transactions};
 use eyrie_milvus_queues::{Message, compare_ids};
 
 use super::ArchivedRows;

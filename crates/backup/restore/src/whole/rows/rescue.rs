@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use eyrie_archive::archive::rows::{TemporaryRows, last_of};
 use eyrie_archive::limits::ROWS_PART_LEN;
 use eyrie_archive::queue::{
     LogState, Probe, begin_channel, has_checkpoints, last_read_ms, list_used_channels, read_on,
 };
+use eyrie_archive::rows::{TemporaryRows, last_of};
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_catalog::record::{ChannelMark, RowFile, RowLogStart, RowMark};
 use eyrie_catalog::{Revision, UnixMillis};

@@ -1,3 +1,6 @@
+use eyrie_archive::rows::{self, Part};
+use eyrie_archive::unguarded::catalog::{OpenOptions, Writer};
+use eyrie_archive::unguarded::{self, row_files};
 use eyrie_catalog::RecordBody;
 use eyrie_catalog::record::{self, ChannelMark, Opened, RowLogStart, RowStop, RowsCut, RowsMerged, RowsStopped};
 use eyrie_milvus_formats::wal::{LogPositions, describe_tick};
@@ -5,9 +8,6 @@ use eyrie_milvus_formats::{Roots, proto};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_test_support::assert_says;
-use eyrie_unguarded::Unguarded;
-use eyrie_unguarded::archive::catalog::{OpenOptions, Writer};
-use eyrie_unguarded::archive::rows::{self, Part};
 
 use super::*;
 
@@ -44,7 +44,7 @@ async fn each_committed_write_of_the_collection_is_read_once_wherever_a_merge_in
             }
         }
 
-        let file = rows::merge(scene.writer.bucket().clone(), TimelineId(1), files.clone()).await.unwrap();
+        let file = row_files::merge(scene.writer.bucket().clone(), TimelineId(1), files.clone()).await.unwrap();
         scene.record(RecordBody::RowsMerged(RowsMerged { log: scene.cut.log.began_ms, file })).await;
         for file in files {
             scene.writer.bucket().delete(file.stored.path.as_str()).await.unwrap();
@@ -129,7 +129,7 @@ impl Scene {
         let info = proto::CollectionInfo { create_time, virtual_channel_names, ..Default::default() };
         let key = b"by-dev/meta/root-coord/database/collection-info/1/10".to_vec();
         let shards = LogPositions::read(&Roots::new("by-dev"), [(key, prost::Message::encode_to_vec(&info))]).shards;
-        let archive = Archive::of(writer.bucket());
+        let archive = unguarded::open(writer.bucket());
         let reading = archive.read_catalog().await.unwrap();
         (Self { writer, cut }, RowLogReader::open(&archive, reading, (TimelineId(1), from), shards).unwrap())
     }
@@ -148,7 +148,7 @@ impl Scene {
         let mut part = Part { number, oldest_ms: at, before_ms, newest_ms: at, ..Part::default() };
         rows::encode_message(&mut part.content, channel, time, &message);
         let timeline = self.writer.catalog().current().id;
-        let file = rows::write(self.writer.bucket(), &Recipients::none(), timeline, part).await.unwrap();
+        let file = row_files::write(self.writer.bucket(), &Recipients::none(), timeline, part).await.unwrap();
         self.cut.mark =
             RowMark { parts: number + 1, newest_ms: at, complete_ms: at, until_ms: at, ..self.cut.mark.clone() };
         self.record(RecordBody::RowsCut(RowsCut { file: Some(file.clone()), ..self.cut.clone() })).await;

@@ -1,0 +1,37 @@
+//! Whether a backup writes the archive now, and how a reader asks it for a new mark of the row log.
+
+use eyrie_catalog::{Catalog, UnixMillis};
+use eyrie_object_storage::ids;
+
+use super::Archive;
+use crate::Result;
+use crate::limits::WRITER_QUIET;
+use crate::unguarded::catalog::{is_dead, is_guest};
+
+/// The folder of all requests to the writer.
+pub const FOLDER: &str = "requests/";
+
+const RENEWAL: &str = ".renew";
+
+/// Asks any writer to record soon how far its row log is complete. It deletes the file, and does not respond.
+///
+/// # Errors
+/// The bucket failed.
+pub async fn request_renewal(archive: &Archive) -> Result<()> {
+    Ok(archive.bucket.put(&format!("{FOLDER}{}{RENEWAL}", ids::random_hex(8)), Vec::new()).await?)
+}
+
+/// Whether the file is one of [`request_renewal`].
+pub fn is_renewal(file: &str) -> bool {
+    file.ends_with(RENEWAL)
+}
+
+/// Whether an agent or a `tail` writes the archive, so that `take` would be refused.
+pub fn is_backup_running(catalog: &Catalog) -> bool {
+    is_active(catalog) && !is_guest(catalog.writer())
+}
+
+/// Whether the archive's writer has written recently, and is not known to have ended.
+pub fn is_active(catalog: &Catalog) -> bool {
+    u128::from(UnixMillis::now().since(catalog.head_at_ms())) < WRITER_QUIET.as_millis() && !is_dead(catalog.writer())
+}
