@@ -3,9 +3,10 @@
 use log::{LevelFilter, Log, Metadata, Record};
 
 /// The crates whose records are shown. Libraries may log headers with secrets.
-const SOURCES: [&str; 7] = [
+const SOURCES: [&str; 8] = [
     "eyrie_object_storage",
     "eyrie_archive",
+    "eyrie_source",
     "eyrie_capture",
     "eyrie_restore",
     "eyrie_agent",

@@ -16,7 +16,7 @@ use regex::Regex;
 /// Fewer would mean that the collection is broken.
 const COMMANDS_MIN: usize = 200;
 /// Folders whose messages may name a flag without its command, and the commands that print them.
-const FLAGS_OF: [(&str, &[&str]); 11] = [
+const FLAGS_OF: [(&str, &[&str]); 12] = [
     ("crates/milvus/client/", &["milvus-backup"]),
     ("crates/milvus/logical/", &["milvus-backup"]),
     ("crates/cli/src/milvus_backup/", &["milvus-backup"]),
@@ -24,6 +24,7 @@ const FLAGS_OF: [(&str, &[&str]); 11] = [
     ("crates/common/object-storage/", &["mirror", "backup"]),
     ("crates/backup/catalog/", &["backup"]),
     ("crates/backup/archive/", &["backup", "agent", "serve"]),
+    ("crates/backup/source/", &["backup", "agent", "serve"]),
     ("crates/backup/capture/", &["backup", "agent", "serve"]),
     ("crates/backup/restore/", &["backup", "agent", "serve"]),
     ("crates/backup/agent/", &["backup", "agent", "serve"]),

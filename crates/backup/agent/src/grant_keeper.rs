@@ -5,7 +5,6 @@ use std::time::Instant;
 
 use eyrie_archive::config::{Config, MilvusSection};
 use eyrie_archive::progress::Reporter;
-use eyrie_archive::source::Source;
 use eyrie_archive::{Result, state_file};
 use eyrie_basics::UnixMillis;
 use eyrie_catalog::Revision;
@@ -13,6 +12,7 @@ use eyrie_milvus_client::{Milvus, grants};
 use eyrie_milvus_formats::Roots;
 use eyrie_milvus_formats::grants::{EndangeredGrants, StoredGrants, StoredNames};
 use eyrie_restore::live::names::{find_roots, read_root_keys};
+use eyrie_source::etcd::Source;
 use serde::{Deserialize, Serialize};
 
 use crate::limits::{GRANTS_KNOWN_FOR_MS, GRANTS_NAMES_AGE_MAX, GRANTS_WATCH_PAUSE};

@@ -6,10 +6,8 @@ use std::convert::Infallible;
 use std::path::PathBuf;
 
 use eyrie_archive::config::{Config, MilvusSection};
-use eyrie_archive::milvus_bucket::ROOT_DEFAULT;
 use eyrie_archive::progress::Reporter;
 use eyrie_archive::setup::{without_secrets, write_config};
-use eyrie_archive::source::Source;
 use eyrie_archive::state_file;
 use eyrie_basics::UnixMillis;
 use eyrie_deployment::init::{Difference, Locations};
@@ -17,6 +15,8 @@ use eyrie_deployment::settings::Mode;
 use eyrie_milvus_queues::QueueConfig;
 use eyrie_restore::limits::MILVUS_PROBE_LIMIT;
 use eyrie_restore::live::{RunningMilvus, SettingsReport};
+use eyrie_source::etcd::Source;
+use eyrie_source::milvus_bucket::ROOT_DEFAULT;
 use serde::{Deserialize, Serialize};
 
 use crate::Status;

@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use eyrie_basics::UnixMillis;
+use eyrie_disk::snapshot::{SnapshotFile, is_bump};
 use eyrie_milvus_formats::census::Census;
-use eyrie_state::{LeaseId, Revision};
+use eyrie_state::{LeaseId, Position, Revision, record};
 
 /// All changes of one revision, in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,5 +69,48 @@ impl RevisionChanges {
     /// Total bytes of keys and values.
     pub fn weight(&self) -> usize {
         self.events.iter().map(|event| event.key().len() + event.value().map_or(0, Bytes::len)).sum()
+    }
+}
+
+/// Visits the complete history in a snapshot file, revision by revision, oldest first. For changes before the last
+/// compaction, only the last one of each key exists, so these revisions may be incomplete.
+///
+/// # Errors
+/// A record is invalid.
+pub fn read_history(file: &SnapshotFile, mut visit: impl FnMut(RevisionChanges)) -> Result<(), eyrie_disk::Error> {
+    let mut pending: Option<RevisionChanges> = None;
+    file.history::<eyrie_disk::Error>(|at: Position, tombstone, bytes| {
+        let revision = at.revision();
+        let events = if is_bump(bytes) { Vec::new() } else { vec![event(bytes, tombstone)] };
+        match &mut pending {
+            Some(open) if open.revision == revision => open.events.extend(events),
+            _ => {
+                let next = RevisionChanges { revision, received_at: UnixMillis::default(), events };
+                if let Some(complete) = pending.replace(next) {
+                    visit(complete);
+                }
+            }
+        }
+        Ok(())
+    })?;
+    if let Some(complete) = pending {
+        visit(complete);
+    }
+    Ok(())
+}
+
+fn event(bytes: &[u8], tombstone: bool) -> Event {
+    let bytes = Bytes::copy_from_slice(bytes);
+    // validated by `SnapshotFile::history`
+    let view = record::view(&bytes).unwrap_or_default();
+    if tombstone {
+        return Event::Delete { key: bytes.slice(view.key) };
+    }
+    Event::Put {
+        key: bytes.slice(view.key),
+        value: bytes.slice(view.value),
+        create_revision: Revision(view.create_revision),
+        version: view.version,
+        lease: view.lease,
     }
 }

@@ -7,7 +7,7 @@ use eyrie_object_storage::owner::Owner;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{Config, QueueConfig};
-use crate::source::local::{LocalStore, find_store};
+use crate::local_store::{LocalStore, find_store};
 
 /// What the backup has seen on its machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,8 +4,6 @@
 
 use std::collections::BTreeMap;
 use std::io::{Seek, Write};
-use std::os::fd::AsRawFd;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use async_recursion::async_recursion as boxed;
@@ -20,7 +18,7 @@ use eyrie_object_storage::crypto::{Identities, open};
 use futures::{StreamExt, TryStreamExt};
 use sha2::{Digest, Sha256};
 
-use crate::change::{Event, RevisionChanges};
+use crate::change::{Event, RevisionChanges, read_history};
 use crate::detour::Detour;
 use crate::findings::ChangeWarning;
 use crate::leases::Read;
@@ -28,7 +26,6 @@ use crate::limits::TAIL_FETCHES;
 use crate::open_tasks::OpenTasks;
 use crate::scratch::{create_temporary, nameless, temporary_fault};
 use crate::segment::Segment;
-use crate::source::{self, Source};
 use crate::unguarded::download;
 use crate::{Archive, Error, ErrorKind, HeldFiles, HeldPoint, Result};
 
@@ -166,7 +163,7 @@ impl Snapshot {
     /// # Errors
     /// The temporary file can't be read.
     pub fn visit(&self, mut visit: impl FnMut(&Event)) -> Result<()> {
-        source::history(&self.file, |changes| changes.events.iter().for_each(&mut visit))
+        read_history(&self.file, |changes| changes.events.iter().for_each(&mut visit))
             .map_err(|fault| invalid_database(&self.name, &fault))
     }
 }
@@ -183,17 +180,6 @@ pub struct KeySpace {
 }
 
 impl KeySpace {
-    /// Reads all keys that the source has now.
-    ///
-    /// # Errors
-    /// The source does not respond, or rejects the request.
-    #[boxed]
-    pub async fn of_source(source: &Source) -> Result<Self> {
-        let mut pairs = BTreeMap::new();
-        let revision = source.pairs_now(b"", |kv| drop(pairs.insert(kv.key, kv.value))).await?;
-        Ok(Self { revision, at_ms: UnixMillis::now(), pairs })
-    }
-
     /// Keys and values, in key order.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> + Clone {
         self.pairs.iter().map(|(key, value)| (key.as_ref(), value.as_ref()))

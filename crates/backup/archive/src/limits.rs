@@ -11,23 +11,8 @@ pub(crate) const THREAD_STACK_LEN: usize = 8 << 20;
 pub const STILL_HERE_EVERY: Duration = Duration::from_secs(15);
 /// Interval at which an active writer updates the pin file.
 pub(crate) const PIN_EVERY: Duration = Duration::from_secs(10);
-/// Time limit of a read request to etcd: longer than an election, short enough to detect a dead endpoint.
-pub const ASK_LIMIT: Duration = Duration::from_secs(10);
-/// Objects of a Milvus instance that are checked to validate the configured location: enough to tolerate a few lost
-/// ones.
-pub const SAMPLED_OBJECTS: usize = 40;
-/// At least one in this many of them must exist.
-pub(crate) const SAMPLED_SHARE_MIN: usize = 20;
-/// Time limit of that check: an unresponsive object store must not delay the backup of the metadata.
-pub(crate) const PLACE_CHECK_LIMIT: Duration = Duration::from_secs(30);
-/// A snapshot stream without data for this long counts as disconnected.
-pub(crate) const SNAPSHOT_SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Largest message accepted from etcd: its default limit for requests is 1.5 MiB, but it is configurable.
 pub const MESSAGE_LEN_MAX: usize = 256 << 20;
-/// How long members may take to reach the revision and a common compaction before their digests are compared.
-pub(crate) const AGREE_LIMIT: Duration = Duration::from_secs(20);
-/// Time limit of a member's status response; slower members are left out.
-pub(crate) const STATUS_LIMIT: Duration = Duration::from_secs(3);
 /// A change-log segment is closed when keys and values reach this size: about once a second at some thousand changes a
 /// second, which limits the number of syncs in the archive.
 pub(crate) const SEGMENT_LEN: usize = 4 << 20;
@@ -81,8 +66,6 @@ pub(crate) const OBJECT_LEN_MAX: u64 = 5 << 40;
 pub const UNPACK_LEN_MAX: u64 = 512 << 20;
 /// Largest object that is copied through memory, and created under its plain name.
 pub const SMALL_OBJECT_LEN_MAX: u64 = 4 << 20;
-/// A source whose revision has grown by this much during a gap was restored: half of `BUMP_REVISION`.
-pub const RESTORED_REVISION_JUMP: i64 = 500_000_000;
 /// Characters of the archive's address in the name of its pin file: enough to recognize it, and within the limit of 255
 /// bytes for a file name including the hash.
 pub(crate) const PIN_ADDRESS_CHARS: usize = 100;
@@ -98,8 +81,6 @@ pub(crate) const PACK_READ_OBJECTS_MAX: usize = 4096;
 pub const CHECKED_BY_LISTING_MIN: u64 = 100;
 /// Names in a listing that cost as much as one request for an object.
 pub const LISTED_PER_REQUEST: u64 = 100;
-/// Maximum size in bytes of a restore's record of proofs: twice that of a full one with the longest names.
-pub(crate) const RESTORE_RECORD_LEN_MAX: usize = 9 << 20;
 /// Places at which a moved object is looked for: one that is outdated, the current one, and one after a further move.
 pub(crate) const MOVES_FOLLOWED_MAX: usize = 3;
 /// Time for which it is not asked again whether the objects of a missing file have moved.
@@ -121,25 +102,13 @@ pub(crate) const SETUP_LEN_MAX: u64 = 16 << 20;
 
 /// Smallest `milvus.max-unflushed`: since 2.4, Milvus allows one flush of a collection in ten seconds.
 pub(crate) const MAX_UNFLUSHED_MIN_MS: u64 = 10_000;
-/// Milvus saves its clock 3 s ahead. A flush with a time further before that was not executed by the same Milvus.
-pub const MILVUS_CLOCK_LEAD_MAX_MS: u64 = 4000;
 
-/// The last messages of a log of Woodpecker that checkpoints are compared with. An older one is downloaded again.
-pub(crate) const ROWS_RECENT_MESSAGES: usize = 2048;
-/// Bytes that one request reads from a channel of the queue.
-pub const ROWS_BATCH_LEN: usize = 2 << 20;
 /// A part of the row log is closed at this size. It is in memory three times while it is stored.
 pub const ROWS_PART_LEN: usize = 8 << 20;
 /// Largest part that is decoded: a message is never split, and Milvus limits a request to 512 MiB.
 pub(crate) const ROWS_PART_LEN_MAX: u64 = 1 << 30;
 /// Memory that is reserved for a part by the length in its frame, which is not verified yet.
 pub(crate) const ROWS_PART_RESERVED_LEN_MAX: u64 = 32 << 20;
-/// Readings that wait for a time tick. Beyond this, some are forgotten, and later ones stand for them.
-pub(crate) const ROWS_ROUNDS_MAX: usize = 64;
-/// How much later than a checkpoint the write at its position may be. Ticks lag only while a request is slow.
-pub(crate) const ROWS_CHECKPOINT_LEAD_MAX_MS: u64 = 60_000;
-/// How long a source may take to show the receipt of a restore. `check` must also work without the source.
-pub(crate) const RECEIPT_READ_LIMIT: Duration = Duration::from_secs(2);
 
 /// Parts of an index file that are transferred at once.
 pub(crate) const INDEX_PARTS_AT_ONCE: usize = 3;

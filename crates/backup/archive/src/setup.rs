@@ -17,8 +17,7 @@ use super::installation::Installation;
 use super::secrets::{AskSecret, apply_variables, list_secrets, strip_addresses};
 use crate::config::{Config, SourceSection};
 use crate::limits::{SETUP_LEN_MAX, SETUP_STORED_LEN_MAX};
-use crate::source::local::{LocalStore, StoreKind};
-use crate::unguarded::download;
+use crate::local_store::{LocalStore, StoreKind};
 use crate::{Error, ErrorKind, Result, content};
 
 /// The variables that stand for secrets which the configuration took from Milvus's own.
@@ -264,7 +263,7 @@ pub fn without_secrets(mut config: Config) -> Config {
 }
 
 /// The secret of a queue's login, and the variable that stands for it.
-pub(crate) fn find_queue_secret(queue: &mut QueueConfig) -> Option<(&mut SecretSource, &'static str)> {
+pub fn find_queue_secret(queue: &mut QueueConfig) -> Option<(&mut SecretSource, &'static str)> {
     let name = match queue {
         QueueConfig::Kafka(_) => KAFKA_PASSWORD,
         QueueConfig::Pulsar(_) => PULSAR_TOKEN,

@@ -7,11 +7,8 @@
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::config::Config;
-use eyrie_archive::milvus_bucket::MilvusBucket;
 use eyrie_archive::progress::{Event, Reporter};
-use eyrie_archive::queue::queue_window;
 use eyrie_archive::setup::Setup;
-use eyrie_archive::source::{DownloadedSnapshot, MemberComparison, Source};
 use eyrie_archive::unguarded::{self, upload};
 use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_catalog::limits::COLLECTIONS_NAMED_MAX;
@@ -23,6 +20,9 @@ use eyrie_milvus_formats::census::Census;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::ids;
+use eyrie_source::etcd::{DownloadedSnapshot, MemberComparison, Source};
+use eyrie_source::milvus_bucket::MilvusBucket;
+use eyrie_source::queue::queue_window;
 
 use crate::limits::SNAPSHOT_ATTEMPTS_MAX;
 use crate::objects::milvus::{self, MilvusInstances};
@@ -85,7 +85,7 @@ impl BackupJob {
     }
 
     pub(crate) fn bucket(&self) -> &Bucket {
-        self.archive.bucket()
+        self.archive.unguarded().bucket()
     }
 
     /// Watches the source, with batched history reads if they are enabled and it is busy.

@@ -6,13 +6,13 @@ use async_recursion::async_recursion as boxed;
 use eyrie_archive::config::Config;
 use eyrie_archive::limits::{CLOCKS_APART_SECS, WRITER_QUIET};
 use eyrie_archive::progress::Reporter;
-use eyrie_archive::receipt::RestoreReceipt;
 use eyrie_archive::running_backup::{is_backup_running, request_renewal};
-use eyrie_archive::source::Source;
 use eyrie_archive::unguarded::catalog::OpenOptions;
 use eyrie_archive::wording::duration;
 use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_catalog::{Catalog, Completeness, Revision, UnixMillis, Verdict};
+use eyrie_source::etcd::Source;
+use eyrie_source::receipt::RestoreReceipt;
 use eyrie_text::{advice, command};
 use futures::future::{BoxFuture, FutureExt};
 

@@ -1,11 +1,11 @@
 //! Reads the keys of the present from the source, and those of the past from the archive. Keeps nothing in memory.
 
 use eyrie_archive::change::Event;
-use eyrie_archive::source::Source;
 use eyrie_archive::{Error, ErrorKind, HeldPoint, Result};
 use eyrie_basics::UnixMillis;
 use eyrie_catalog::{PointInTime, TimelineId};
 use eyrie_milvus_formats::history::{Deployments, KeyChange};
+use eyrie_source::etcd::Source;
 use serde::Serialize;
 
 use crate::limits::RESPONSE_LIMIT;

@@ -2,12 +2,11 @@
 
 use eyrie_archive::Result;
 use eyrie_archive::findings::Warning;
-use eyrie_archive::key_space::KeySpace;
 use eyrie_archive::point_in_time::parse_until;
-use eyrie_archive::source::Source;
 use eyrie_catalog::{PointInTime, TimelineId};
 use eyrie_restore::history::Differences;
 use eyrie_restore::render::{Finding, Renderer};
+use eyrie_source::etcd::Source;
 use eyrie_text::command;
 use serde_json::json;
 
@@ -66,7 +65,7 @@ impl Diff {
             Side::Archived(at) => archived(at, self.to_timeline.map(TimelineId)).await?,
             Side::Live => {
                 let source = Source::connect(&self.settings.with_source()?.source()?).await?;
-                (KeySpace::of_source(&source).await?, None)
+                (source.read_key_space().await?, None)
             }
         };
         let differences = match &self.prefix {

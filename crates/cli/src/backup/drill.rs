@@ -6,12 +6,12 @@ use std::time::Duration;
 use eyrie_agent::assessment::limits_without_age;
 use eyrie_agent::drill::{self, DrillRequest, MilvusCommand};
 use eyrie_archive::config::Config;
-use eyrie_archive::milvus_bucket::MilvusBucket;
 use eyrie_archive::{Archive, Result};
 use eyrie_catalog::PointInTime;
 use eyrie_object_storage::bucket::{Bucket, BucketUrl, SecretSource};
 use eyrie_restore::render::Operation;
 use eyrie_restore::whole::{Invocation, ObjectRoot, ObjectsTarget};
+use eyrie_source::milvus_bucket::MilvusBucket;
 use serde_json::json;
 
 use super::settings::{Moment, Settings, identities, open_archive, or_found, other_bucket};

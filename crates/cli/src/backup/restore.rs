@@ -4,8 +4,6 @@ use std::path::{Path, PathBuf};
 
 use eyrie_agent::recovery::{PendingRefusal, check_store_is_reached_or_lost, find_store_of_bucket, is_own_bucket};
 use eyrie_archive::config::{Config, QueueConfig};
-use eyrie_archive::milvus_bucket::MilvusBucket;
-use eyrie_archive::queue::apply_queue_switch;
 use eyrie_archive::{Archive, Error, Result};
 use eyrie_disk::datadir::DataDirFormat;
 use eyrie_object_storage::bucket::{Bucket, BucketUrl};
@@ -16,12 +14,14 @@ use eyrie_restore::whole::{
     Changes, ClusterTarget, InstanceSelection, Invocation, MemberTarget, MetadataTarget, NamedRelease, ObjectMode,
     ObjectRoot, ObjectsTarget, OldQueue, OldQueueUse, QueueTarget, Request, Shard,
 };
+use eyrie_source::milvus_bucket::MilvusBucket;
+use eyrie_source::queue::apply_queue_switch;
 use eyrie_text::command_name;
 
 use super::collection::{self, MilvusFlags, SelectionFlags};
 use super::settings::{Moment, Settings, target_bucket};
-use super::whole::renderer;
-use super::{Exit, OrExit, Output, invalid, invalid_from, whole};
+use super::whole::{self, renderer};
+use super::{Exit, OrExit, Output, invalid, invalid_from};
 use crate::progress::Progress;
 use crate::utl::cluster::{Bootstrap, parse_cluster};
 

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 use eyrie_agent::assessment::{Advisor, assess_without_age, describe, quote};
 use eyrie_archive::config::Config;
-use eyrie_archive::milvus_bucket::MilvusBucket;
 use eyrie_archive::progress::Reporter;
 use eyrie_archive::wording::plural;
 use eyrie_archive::{Archive, Error, ErrorKind, Result};
@@ -17,6 +16,7 @@ use eyrie_catalog::assessment::{Answer, Assessment, Finding, Judge};
 use eyrie_catalog::limits::SHARDS_MAX;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
+use eyrie_source::milvus_bucket::MilvusBucket;
 use eyrie_text::{byte_size, command, command_name};
 use serde_json::json;
 

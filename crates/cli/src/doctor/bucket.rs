@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use eyrie_archive::config::{Config, MilvusSection};
-use eyrie_archive::milvus_bucket::MilvusBucket;
-use eyrie_archive::source::{Source, SourceConfig};
+use eyrie_archive::config::{Config, MilvusSection, SourceConfig};
 use eyrie_archive::{Error, Result};
 use eyrie_restore::live::{self, BucketReport, BucketVerdict, DamagedCollection};
+use eyrie_source::etcd::Source;
+use eyrie_source::milvus_bucket::MilvusBucket;
 use eyrie_text::{ArchiveFlags, command, plural};
 
 use super::rules::{Finding, Severity};

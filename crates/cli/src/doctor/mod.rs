@@ -20,8 +20,7 @@ use std::path::PathBuf;
 use clap::{Parser, ValueEnum};
 use eyrie_api::client::User;
 use eyrie_archive::ErrorKind;
-use eyrie_archive::config::{Config, MilvusSection};
-use eyrie_archive::source::SourceConfig;
+use eyrie_archive::config::{Config, MilvusSection, SourceConfig};
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl};
 use eyrie_text::{ArchiveFlags, byte_size, plural};
 

@@ -3,9 +3,9 @@
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::Result;
 use eyrie_archive::config::Config;
-use eyrie_archive::source::Source;
 use eyrie_milvus_formats::catalog::ImportObstacle;
 use eyrie_milvus_formats::{Catalog, Roots};
+use eyrie_source::etcd::Source;
 use eyrie_text::{advice, command, command_name, printable};
 
 use super::ShownWarning;

@@ -2,13 +2,13 @@
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::config::Config;
-use eyrie_archive::receipt::RestoreReceipt;
-use eyrie_archive::source::Source;
 use eyrie_archive::{Archive, Result};
 use eyrie_capture::tail::continuity::find_other_history;
 use eyrie_catalog::Catalog;
 use eyrie_catalog::assessment::{Finding, StoreFault};
 use eyrie_restore::live::RunningMilvus;
+use eyrie_source::etcd::Source;
+use eyrie_source::receipt::RestoreReceipt;
 
 use crate::limits::STORE_READ_LIMIT;
 

@@ -9,12 +9,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
+use eyrie_archive::config::SourceConfig;
 use eyrie_archive::scratch::Scratch;
-use eyrie_archive::source::{Source, SourceConfig};
 use eyrie_restore::limits::RESTORED_QUOTA;
 use eyrie_restore::open::MEMBER_NAME;
 use eyrie_restore::ports::free_ports;
 use eyrie_restore::whole::ClusterTarget;
+use eyrie_source::etcd::Source;
 use rustix::process::{Pid, Signal, kill_process_group};
 
 use super::CommandReport;

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use async_recursion::async_recursion as boxed;
+use eyrie_archive::local_store::{LocalStore, StoreKind, list_listeners};
 use eyrie_archive::setup::Setup;
-use eyrie_archive::source::local::{LocalStore, StoreKind, list_listeners};
 use eyrie_archive::{Archive, Result};
 use eyrie_catalog::{TimelineId, UnixMillis};
 use eyrie_disk::atomic;

@@ -5,10 +5,7 @@ use std::collections::BTreeMap;
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::config::Config;
 use eyrie_archive::key_space::KeySpace;
-use eyrie_archive::milvus_bucket::{MilvusBucket, ROOT_DEFAULT};
-use eyrie_archive::queue::{has_checkpoints, locate_queue};
 use eyrie_archive::running_backup::is_backup_running;
-use eyrie_archive::source::Source;
 use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_catalog::assessment::{Evidence, Finding, Judge};
 use eyrie_catalog::record::MilvusSummary;
@@ -24,6 +21,9 @@ use eyrie_restore::heal::{self, HealReport, HealRequest, PreparedHeal};
 use eyrie_restore::limits::BUMP_REVISION;
 use eyrie_restore::live::{self, BucketReport};
 use eyrie_restore::whole::Shard;
+use eyrie_source::etcd::Source;
+use eyrie_source::milvus_bucket::{MilvusBucket, ROOT_DEFAULT};
+use eyrie_source::queue::{has_checkpoints, locate_queue};
 use futures::TryStreamExt;
 
 use super::replaced;
@@ -74,7 +74,7 @@ impl LiveStore {
     /// The store does not respond, or rejects the request.
     #[boxed]
     pub(super) async fn read(config: &Config, root: &str) -> Result<Self> {
-        let keys = KeySpace::of_source(&connect(config).await?).await?;
+        let keys = connect(config).await?.read_key_space().await?;
         let layouts = Layout::detect(keys.iter());
         let roots = layouts.iter().map(|layout| layout.roots.root.clone()).collect();
         let layout = layouts.into_iter().find(|layout| layout.roots.root == root);

@@ -1,7 +1,7 @@
 //! What must be installed on an empty machine before a recovery, by the archive alone.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::source::local::StoreKind;
+use eyrie_archive::local_store::StoreKind;
 use eyrie_archive::{Archive, Result};
 use eyrie_catalog::{PointInTime, TimelineId};
 use eyrie_milvus_formats::Layout;

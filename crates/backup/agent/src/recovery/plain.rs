@@ -5,7 +5,6 @@ use std::time::Duration;
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::config::{Config, QueueConfig};
 use eyrie_archive::findings::Warning;
-use eyrie_archive::milvus_bucket::{MilvusBucket, ROOT_DEFAULT};
 use eyrie_archive::{Archive, Error, RequestedPoint, Result};
 use eyrie_catalog::{SourceLoss, TimelineId};
 use eyrie_deployment::init::Locations;
@@ -18,6 +17,7 @@ use eyrie_restore::whole::{
     Changes, ClusterTarget, Invocation, MetadataTarget, ObjectMode, ObjectsTarget, OldQueue, OldQueueUse, QueueTarget,
     Request,
 };
+use eyrie_source::milvus_bucket::{MilvusBucket, ROOT_DEFAULT};
 use eyrie_text::{advice, command};
 
 use super::live::{ArchiveState, open_bucket};

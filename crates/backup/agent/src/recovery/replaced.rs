@@ -1,9 +1,9 @@
 //! Keeps the content of objects that a recovery replaces, in a folder below Milvus's root path.
 
-use eyrie_archive::milvus_bucket::MilvusBucket;
-use eyrie_archive::milvus_bucket::own_names::REPLACED;
 use eyrie_archive::{Error, Result};
 use eyrie_object_storage::bucket::CopyCheck;
+use eyrie_source::milvus_bucket::MilvusBucket;
+use eyrie_source::milvus_bucket::own_names::REPLACED;
 use futures::{StreamExt, TryStreamExt};
 
 /// Copies objects to the folder of this label. An earlier copy stays: a later content is one that the recovery wrote.

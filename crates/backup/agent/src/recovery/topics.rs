@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::limits::ROWS_BATCH_LEN;
 use eyrie_archive::rows::millis_of;
 use eyrie_archive::{Error, Result};
 use eyrie_catalog::record::RowMark;
@@ -12,6 +11,7 @@ use eyrie_milvus_formats::ids::HybridTs;
 use eyrie_milvus_formats::wal::{Body, LogMessage};
 use eyrie_milvus_queues::{Channel, Message, Queue, QueueConfig};
 use eyrie_object_storage::progress::Reporter;
+use eyrie_source::limits::ROWS_BATCH_LEN;
 use eyrie_text::plural;
 
 use crate::limits::{RECOVERY_CALL_LIMIT, RECOVERY_POLL};

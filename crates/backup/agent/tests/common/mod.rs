@@ -11,9 +11,7 @@ use eyrie_api::pb::kv_client::KvClient;
 use eyrie_api::pb::{CompactionRequest, DeleteRangeRequest, PutRequest};
 use eyrie_archive::config::{Config, SourceSection, TailSection};
 use eyrie_archive::key_space::KeySpace;
-use eyrie_archive::milvus_bucket::MilvusBucket;
 use eyrie_archive::progress::Reporter;
-use eyrie_archive::source::Source;
 use eyrie_archive::unguarded::catalog::OpenOptions;
 use eyrie_archive::unguarded::index::read_index;
 use eyrie_archive::{Archive, ErrorKind, Result, unguarded};
@@ -26,6 +24,8 @@ use eyrie_milvus_formats::ObjectRoot;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::crypto::{Identities, Recipients};
 use eyrie_restore::whole::{ObjectMode, Request};
+use eyrie_source::etcd::Source;
+use eyrie_source::milvus_bucket::MilvusBucket;
 use eyrie_test_support::ports;
 use tonic::transport::{Channel, Endpoint};
 

@@ -6,7 +6,6 @@ use std::path::Path;
 
 use bytes::Bytes;
 use eyrie_archive::RequestedPoint;
-use eyrie_archive::milvus_bucket::MilvusBucket;
 use eyrie_capture::snapshot::BackupJob;
 use eyrie_catalog::limits::INDEX_PIECES_MAX;
 use eyrie_catalog::{PointInTime, Revision, TimelineId};
@@ -18,13 +17,15 @@ use eyrie_object_storage::testing::faults::FaultInjector;
 use eyrie_restore::whole::{
     Changes, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, OldQueueUse, Request, RestoreReport, prepare,
 };
+use eyrie_source::milvus_bucket::MilvusBucket;
 use eyrie_test_support::{assert_says, says};
 use futures::TryStreamExt;
 use prost::Message;
 
 use crate::common::segment::{read_folder, read_segment};
-use crate::common::{Etcd, Segment, backup, live_pairs, must_be_whole, take, verbatim};
-use crate::common::{open_archive, open_without_keys};
+use crate::common::{
+    Etcd, Segment, backup, live_pairs, must_be_whole, open_archive, open_without_keys, take, verbatim,
+};
 
 const SEGMENT: &str = "by-dev/meta/datacoord-meta/s/100/101/200";
 const FOLDER: &str = "files/insert_log/100/101/200";

@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 
 use eyrie_archive::config::{Config, MilvusSection};
-use eyrie_archive::milvus_bucket::MilvusBucket;
 use eyrie_archive::unguarded::index::read_index;
 use eyrie_capture::snapshot::BackupJob;
 use eyrie_milvus_formats::local_storage::{DEFAULT_SUBFOLDER, MIGRATION_LOCK};
@@ -17,6 +16,7 @@ use eyrie_object_storage::progress::Reporter;
 use eyrie_restore::heal::{self, HealReport, HealRequest};
 use eyrie_restore::live::{self, BucketVerdict};
 use eyrie_restore::whole::{Changes, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, prepare};
+use eyrie_source::milvus_bucket::MilvusBucket;
 use eyrie_test_support::assert_says;
 use futures::TryStreamExt;
 use prost::Message;

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use eyrie_archive::Result;
 use eyrie_archive::config::Config;
-use eyrie_archive::milvus_bucket::MilvusBucket;
 use eyrie_capture::snapshot::BackupJob;
 use eyrie_catalog::PointInTime;
 use eyrie_milvus_formats::ObjectRoot;
@@ -17,6 +16,7 @@ use eyrie_object_storage::progress::Reporter;
 use eyrie_restore::collection::{ExportRequest, PreparedExport, RestorePoint, prepare_export};
 use eyrie_restore::heal::{self, HealRequest};
 use eyrie_restore::render::Renderer;
+use eyrie_source::milvus_bucket::MilvusBucket;
 use prost::Message;
 
 use crate::common::segment::{LONG_TEXTS, SEGMENT_KEY, backfilled_files, files, info, vortex_files};

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use eyrie_catalog::Period;
 use eyrie_milvus_client::{MilvusSettings, Tls};
+use eyrie_milvus_formats::ObjectRoot;
 pub use eyrie_milvus_queues::QueueConfig;
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl, SecretSource};
 use reqwest::Url;
@@ -80,6 +81,14 @@ fn root_path() -> String {
 }
 
 impl MilvusSection {
+    /// Where the objects are in the bucket.
+    pub fn objects_at(&self) -> ObjectRoot {
+        match &self.bucket.url {
+            BucketUrl::File(path) => ObjectRoot::folder(&path.display().to_string()),
+            _ => ObjectRoot::bucket(&self.root_path),
+        }
+    }
+
     /// A section with this bucket, and defaults otherwise.
     pub fn of_bucket(bucket: BucketConfig) -> Self {
         Self {

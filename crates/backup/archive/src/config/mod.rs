@@ -6,6 +6,7 @@ mod agent;
 mod milvus;
 mod replica;
 mod schedule;
+mod source;
 mod verification;
 
 use std::path::{Path, PathBuf};
@@ -21,6 +22,7 @@ pub use self::agent::{AgentSection, ConsoleSection, Target};
 pub use self::milvus::{MilvusSection, QueueConfig};
 pub use self::replica::ReplicaSection;
 pub use self::schedule::{When, Zone};
+pub use self::source::{SourceConfig, unusable_settings};
 pub use self::verification::{ArchiveVolume, Volume, verification_reads_per_month};
 use crate::limits::{IDLE_AGE_MAX_MS, IDLE_AGE_MS, SEGMENT_AGE, SEGMENT_LEN};
 use crate::{Error, ErrorKind, Result};

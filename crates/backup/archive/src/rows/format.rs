@@ -119,7 +119,7 @@ pub fn encode_message(out: &mut Vec<u8>, channel: &str, time: HybridTs, message:
 }
 
 /// Decodes the content of a part into messages, each with its physical channel. Payloads are slices of it.
-pub(crate) fn decode_messages(mut rest: Bytes) -> Option<Vec<(String, Message)>> {
+pub fn decode_messages(mut rest: Bytes) -> Option<Vec<(String, Message)>> {
     let mut messages = Vec::new();
     while rest.has_remaining() {
         let (channel, id) = (take_text(&mut rest)?, take_bytes(&mut rest)?);

@@ -1,4 +1,4 @@
-//! Writes, merges and reads the files of the row log.
+//! Reads the files of the row log.
 //!
 //! ```text
 //! file = head (counts of rows, in clear) + parts (messages; each compressed and encrypted by itself)
@@ -19,19 +19,15 @@ use eyrie_object_storage::crypto::{Identities, open};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 
-use crate::content;
-
 pub use self::cache::{FetchedRows, RowCache};
 use self::format::FRAME_LEN;
-pub(crate) use self::format::decode_messages;
-pub use self::format::{RowCount, encode_message};
+pub use self::format::{RowCount, decode_messages, encode_message};
 pub use self::temporary::TemporaryRows;
-use crate::content::Check;
-use crate::limits::{PACK_BLOCK_LEN, ROWS_PART_LEN_MAX, ROWS_PART_RESERVED_LEN_MAX, TAIL_FETCHES};
+use crate::content::{self, Check};
+use crate::limits::{PACK_BLOCK_LEN, ROWS_PART_LEN_MAX, ROWS_PART_RESERVED_LEN_MAX};
 pub use crate::point::{last_of, millis_of};
 use crate::unguarded::download;
-use crate::unguarded::upload::split_into_blocks;
-use crate::{Error, ErrorKind, Result};
+use crate::{Error, Result};
 
 /// Messages that are stored together.
 #[derive(Debug, Default)]

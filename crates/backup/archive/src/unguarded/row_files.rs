@@ -3,13 +3,13 @@
 use bytes::Bytes;
 use eyrie_catalog::record::{Plain, RowFile, Stored};
 use eyrie_catalog::{Sha256, StoredPath, TimelineId, names};
-use eyrie_milvus_queues::Message;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::{Compress, Recipients, seal};
 use eyrie_object_storage::ids;
 use futures::{Stream, StreamExt, TryStreamExt};
 
 use super::download;
+use super::upload::split_into_blocks;
 use crate::limits::TAIL_FETCHES;
 use crate::rows::{Part, RowCount, format, verify_head};
 use crate::{Error, ErrorKind, Result};

@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_archive::limits::MILVUS_CLOCK_LEAD_MAX_MS;
 use eyrie_archive::wording::duration_at_least;
 use eyrie_milvus_formats::census::WriteState;
 use eyrie_milvus_formats::ids::HybridTs;
+use eyrie_source::limits::MILVUS_CLOCK_LEAD_MAX_MS;
 
 use super::{CollectionKey, Failure, FailureKind, Trouble, key_of};
 use crate::limits::{FLUSH_CALLS_MAX, FLUSH_ONCE_ATTEMPTS, FLUSH_ONCE_SILENCE_MAX_MS, FLUSH_RETRY_MS};

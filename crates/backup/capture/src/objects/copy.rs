@@ -7,8 +7,7 @@ use bytes::Bytes;
 use eyrie_archive::content::{self, Check};
 use eyrie_archive::cut_files::examine_in_bucket;
 use eyrie_archive::limits::{DOCUMENT_BYTES_MAX, SMALL_OBJECT_LEN_MAX};
-use eyrie_archive::milvus_bucket::proofs::prove;
-use eyrie_archive::unguarded::{download, upload};
+use eyrie_archive::unguarded::upload;
 use eyrie_archive::{Error, ErrorKind, blocks};
 use eyrie_catalog::names::{self, Encoding, Nonce, PackId, Packed, Version};
 use eyrie_catalog::record::Stored;
@@ -18,6 +17,7 @@ use eyrie_milvus_formats::rebuild::is_derived;
 use eyrie_object_storage::bucket::{Bucket, ByteRange, CopyCheck, Created, Reading, Stat, Written};
 use eyrie_object_storage::crypto::{Compress, Recipients, seal};
 use eyrie_object_storage::{self as storage, ids};
+use eyrie_source::milvus_bucket::proofs::prove;
 use futures::{StreamExt, TryStreamExt};
 
 use super::tracker::{Content, Miss, Wanted, What};
@@ -362,7 +362,7 @@ pub(super) fn of_upload(error: Error) -> CopyFault {
     }
 }
 
-fn invalid_name(error: eyrie_catalog::Error) -> CopyFault {
+fn invalid_name(error: impl Into<Error>) -> CopyFault {
     CopyFault::Permanent(error.into())
 }
 

@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use eyrie_archive::Result;
-use eyrie_archive::milvus_bucket::own_names::OWN_NAMES;
 use eyrie_archive::wording::{duration, plural};
 use eyrie_catalog::SourcePath;
 use eyrie_milvus_formats::{ObjectRoot, Release};
 use eyrie_object_storage::bucket::Bucket;
+use eyrie_source::milvus_bucket::own_names::OWN_NAMES;
 use eyrie_text::{byte_size, printable};
 use futures::TryStreamExt;
 use tokio::time::Instant;

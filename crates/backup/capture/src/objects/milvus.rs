@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use eyrie_archive::change::Event;
-use eyrie_archive::milvus_bucket::MilvusBucket;
-use eyrie_archive::source::DownloadedSnapshot;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_catalog::Revision;
 use eyrie_milvus_formats::census::Census;
 use eyrie_milvus_formats::{Change, Layout, References, UnsupportedLayout};
 use eyrie_paged::PagedMap;
+use eyrie_source::etcd::DownloadedSnapshot;
+use eyrie_source::milvus_bucket::MilvusBucket;
 
 /// The Milvus instances in an etcd.
 #[derive(Debug, Clone, Default)]

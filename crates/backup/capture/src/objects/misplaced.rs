@@ -6,13 +6,13 @@
 //! A wrong `root-path` looks like the loss of every object. So a sample is checked before anything is archived, and the
 //! error names the setting. An instance that needs no objects yet always passes.
 
-use eyrie_archive::milvus_bucket::MilvusBucket;
-use eyrie_archive::milvus_bucket::location::{OtherLocation, Sample, setting};
 use eyrie_archive::progress::Reporter;
 use eyrie_archive::wording::quoted;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_milvus_formats::{References, find_root};
 use eyrie_object_storage::bucket::Bucket;
+use eyrie_source::milvus_bucket::MilvusBucket;
+use eyrie_source::milvus_bucket::location::{OtherLocation, Sample, setting};
 use eyrie_text::command;
 
 use super::milvus::MilvusInstances;

@@ -27,7 +27,6 @@ use std::time::{Duration, SystemTime};
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::change::RevisionChanges;
-use eyrie_archive::milvus_bucket::MilvusBucket;
 use eyrie_archive::progress::{Count, Reporter};
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_catalog::index::Proof;
@@ -36,6 +35,7 @@ use eyrie_catalog::{Entry, Revision, StoredPath};
 use eyrie_object_storage::bucket::{Bucket, Purpose};
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_paged::PagedSet;
+use eyrie_source::milvus_bucket::MilvusBucket;
 use futures::TryStreamExt;
 use futures::future::OptionFuture;
 use tokio::task::{JoinError, JoinSet};

@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eyrie_archive::limits::{CHECKED_BY_LISTING_MIN, LISTED_PER_REQUEST};
-use eyrie_archive::milvus_bucket::proofs::{RestoredProofs, prove_current, prove_listed};
 use eyrie_catalog::index::Proof;
 use eyrie_catalog::{Line, SourcePath};
+use eyrie_source::milvus_bucket::proofs::{RestoredProofs, prove_current, prove_listed};
 use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};

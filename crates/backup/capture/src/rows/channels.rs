@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-use eyrie_archive::queue::{LogState, MessageTime, Probe, begin_channel, check_first};
 use eyrie_archive::rows::{last_of, millis_of};
 use eyrie_basics::UnixMillis;
 use eyrie_catalog::record::{ChannelMark, RowLogStart, RowMark};
@@ -12,6 +11,7 @@ use eyrie_milvus_formats::QueueKind;
 use eyrie_milvus_formats::ids::HybridTs;
 use eyrie_milvus_formats::wal::{LogMessage, LogPositions, PhysicalChannel};
 use eyrie_milvus_queues::{Message, compare_ids, kind_of_type};
+use eyrie_source::queue::{LogState, MessageTime, Probe, begin_channel, check_first};
 
 use super::switch::describe_unknown_queue;
 use super::{Failure, Follower};

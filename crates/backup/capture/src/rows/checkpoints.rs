@@ -2,7 +2,6 @@
 
 use std::cmp::Ordering;
 
-use eyrie_archive::queue::last_read_ms;
 use eyrie_archive::rows::millis_of;
 use eyrie_catalog::UnixMillis;
 use eyrie_catalog::record::ChannelMark;
@@ -10,6 +9,7 @@ use eyrie_milvus_formats::QueueKind;
 use eyrie_milvus_formats::ids::HybridTs;
 use eyrie_milvus_formats::wal::PhysicalChannel;
 use eyrie_milvus_queues::compare_ids;
+use eyrie_source::queue::last_read_ms;
 
 use super::switch::describe_unknown_queue;
 use super::{Failure, Follower};

@@ -2,10 +2,10 @@
 
 use eyrie_api::mvccpb::KeyValue;
 use eyrie_archive::Result;
-use eyrie_archive::source::Source;
 use eyrie_catalog::Revision;
 use eyrie_milvus_formats::wal::{LogPositions, WoodpeckerSegment};
 use eyrie_milvus_formats::{QueueKind, RootFinder, Roots};
+use eyrie_source::etcd::Source;
 
 /// Returns the positions, with the revisions at which their first and their last keys were read. If the keys name
 /// Woodpecker or the caller expects it, and its logs are not where `roots` has them, they are searched below the root.

@@ -21,9 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use eyrie_archive::queue::{Followed, LogState, Round};
-use eyrie_archive::rows::{self, millis_of};
-use eyrie_archive::source::Source;
+use eyrie_archive::rows::millis_of;
 use eyrie_archive::unguarded::row_files;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_catalog::record::{ChannelMark, RowMark, RowStop, RowsCut, RowsStopped};
@@ -32,6 +30,8 @@ use eyrie_milvus_formats::ids::SegmentId;
 use eyrie_milvus_formats::wal::{FlushedRows, LogPositions, PhysicalChannel};
 use eyrie_milvus_formats::{QueueKind, Roots};
 use eyrie_milvus_queues::{QueueConfig, QueueReader};
+use eyrie_source::etcd::Source;
+use eyrie_source::queue::{Followed, LogState, Round};
 use tokio::sync::{mpsc, watch};
 
 use self::channels::{EarlierLogs, find_read_id, list_ends};

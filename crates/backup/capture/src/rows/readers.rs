@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use eyrie_archive::milvus_bucket::MilvusBucket;
-use eyrie_archive::queue::{Probe, locate_queue};
 use eyrie_archive::{Error, ErrorKind};
 use eyrie_milvus_formats::QueueKind;
 use eyrie_milvus_queues::{Channel, Queue, QueueConfig, QueueReader};
+use eyrie_source::milvus_bucket::MilvusBucket;
+use eyrie_source::queue::{Probe, locate_queue};
 
 use super::{Failure, Follower};
 use crate::limits::{ROWS_READ_EVERY, ROWS_SERVICE_READ_EVERY};

@@ -1,11 +1,11 @@
 //! Reads the channels of a round, and passes their messages to the log.
 
 use eyrie_archive::limits::ROWS_PART_LEN;
-use eyrie_archive::queue::read_on;
-use eyrie_archive::source::Source;
 use eyrie_catalog::record::ChannelMark;
 use eyrie_milvus_formats::QueueKind;
 use eyrie_milvus_queues::{Batch, Channel, QueueReader};
+use eyrie_source::etcd::Source;
+use eyrie_source::queue::read_on;
 
 use super::checkpoints::find_longest_silence;
 use super::idle::Activity;

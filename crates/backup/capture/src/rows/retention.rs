@@ -1,14 +1,14 @@
 //! Checks Milvus's queue, and says how long the backup may be away before the row log gets a gap.
 
 use eyrie_archive::config::{Config, MilvusSection};
-use eyrie_archive::milvus_bucket::{ROOT_DEFAULT, open_queue_bucket};
-use eyrie_archive::queue::{list_used_channels, locate_queue};
-use eyrie_archive::source::Source;
 use eyrie_archive::wording::duration;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_milvus_formats::Roots;
 use eyrie_milvus_formats::wal::LogPositions;
 use eyrie_milvus_queues::{Queue, QueueConfig, Retention};
+use eyrie_source::etcd::Source;
+use eyrie_source::milvus_bucket::{ROOT_DEFAULT, open_queue_bucket};
+use eyrie_source::queue::{list_used_channels, locate_queue};
 use eyrie_text::byte_size;
 
 use super::Positions;

@@ -3,8 +3,6 @@
 //! A channel rests at the announcement until the new queue has a later message. That message shows where the old queue
 //! ends, also if Milvus has switched back since.
 
-use eyrie_archive::limits::ROWS_BATCH_LEN;
-use eyrie_archive::queue::{Probe, check_first};
 use eyrie_archive::rows::millis_of;
 use eyrie_archive::{Error, ErrorKind};
 use eyrie_catalog::record::{ChannelMark, SwitchedQueue};
@@ -12,6 +10,8 @@ use eyrie_milvus_formats::QueueKind;
 use eyrie_milvus_formats::ids::HybridTs;
 use eyrie_milvus_formats::wal::{NamedQueue, is_opening_tick};
 use eyrie_milvus_queues::Message;
+use eyrie_source::limits::ROWS_BATCH_LEN;
+use eyrie_source::queue::{Probe, check_first};
 
 use super::{Failure, Follower};
 

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime};
 
-use eyrie_archive::limits::RESTORED_REVISION_JUMP;
-use eyrie_archive::milvus_bucket::MilvusBucket;
-use eyrie_archive::receipt::RestoreReceipt;
 use eyrie_archive::unguarded::catalog::{OpenOptions, Writer};
 use eyrie_archive::unguarded::index::rebuild;
-use eyrie_archive::{Archive, Error, ErrorKind, Result, traces, unguarded};
+use eyrie_archive::{Error, ErrorKind, Result, traces, unguarded};
 use eyrie_catalog::limits::INDEX_PART_LINES;
 use eyrie_catalog::record::{HoleCause, HoleFound, Opened, Source};
 use eyrie_catalog::{Catalog, RecordBody, Revision, Timeline, UnixMillis};
 use eyrie_milvus_formats::References;
 use eyrie_object_storage::crypto::Identities;
+use eyrie_source::limits::RESTORED_REVISION_JUMP;
+use eyrie_source::milvus_bucket::MilvusBucket;
+use eyrie_source::receipt::RestoreReceipt;
 use eyrie_state::ClusterId;
 use eyrie_text::build;
 use tokio::task::{JoinSet, spawn_blocking};

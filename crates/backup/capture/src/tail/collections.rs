@@ -7,8 +7,6 @@ use bytes::Bytes;
 use eyrie_archive::Result;
 use eyrie_archive::change::{Event, RevisionChanges};
 use eyrie_archive::config::Config;
-use eyrie_archive::key_space::KeySpace;
-use eyrie_archive::source::Source;
 use eyrie_catalog::limits::COLLECTIONS_NAMED_MAX;
 use eyrie_catalog::record::{CollectionPeak, Decrease, MilvusSummary, SegmentFault, Unnamed};
 use eyrie_catalog::{RecordBody, Revision, TimelineId};
@@ -16,6 +14,7 @@ use eyrie_milvus_formats::census::{Census, WriteState};
 use eyrie_milvus_formats::ids::CollectionId;
 use eyrie_milvus_formats::wal::{is_beyond_log, is_collection};
 use eyrie_milvus_formats::{Layout, RootFinder, Roots};
+use eyrie_source::etcd::Source;
 
 use super::run::Run;
 use super::segment_faults::{describe_doubled, describe_shrunk};
@@ -59,7 +58,7 @@ impl CollectionWrites {
     /// The source cannot be read.
     #[boxed]
     pub(crate) async fn read(config: &Config, timeline: TimelineId) -> Result<Self> {
-        let keys = KeySpace::of_source(&Source::connect(&config.source()?).await?).await?;
+        let keys = Source::connect(&config.source()?).await?.read_key_space().await?;
         let mut census = Census::default();
         keys.iter().for_each(|(key, value)| census.put(key, value));
 

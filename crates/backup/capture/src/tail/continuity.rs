@@ -1,10 +1,10 @@
 //! Compares a store with the end of a timeline as a backup would, but writes nothing.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::source::Source;
 use eyrie_archive::{ErrorKind, Result};
 use eyrie_catalog::catalog::UNKNOWN_CLUSTER;
 use eyrie_catalog::{Revision, Timeline};
+use eyrie_source::etcd::Source;
 use eyrie_state::ClusterId;
 
 use super::begin::known_end;

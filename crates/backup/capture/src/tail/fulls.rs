@@ -4,9 +4,9 @@ use std::time::Instant;
 
 use eyrie_archive::Result;
 use eyrie_archive::progress::Event;
-use eyrie_archive::receipt::RestoreReceipt;
 use eyrie_catalog::RecordBody;
 use eyrie_catalog::record::{Branch, FullTaken, Source, TimelineBegan};
+use eyrie_source::receipt::RestoreReceipt;
 use tokio::task::JoinHandle;
 
 use super::begin::OTHER_MILVUS;

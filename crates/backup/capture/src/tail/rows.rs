@@ -4,12 +4,12 @@ use std::time::Instant;
 
 use eyrie_archive::change::{self, RevisionChanges};
 use eyrie_archive::progress::Event;
-use eyrie_archive::queue::Followed;
 use eyrie_archive::unguarded::row_files;
-use eyrie_archive::{Error, ErrorKind, Result, rows};
+use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_catalog::record::{RowStop, RowsCut, RowsMerged, RowsStopped};
 use eyrie_catalog::{RecordBody, Revision, UnixMillis};
 use eyrie_milvus_formats::wal::GrowingSegments;
+use eyrie_source::queue::Followed;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 

@@ -15,13 +15,14 @@ use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::progress::Event;
-use eyrie_archive::receipt::has_new_receipt;
 use eyrie_archive::unguarded::catalog::{OpenOptions, Writer};
-use eyrie_archive::{Error, ErrorKind, Result, source};
+use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_basics::UnixMillis;
 use eyrie_catalog::record::{FullTaken, GapCause, GapFound, Progress};
 use eyrie_catalog::{RecordBody, Revision, Seq, Verdict};
 use eyrie_milvus_formats::ids::CollectionId;
+use eyrie_source::etcd;
+use eyrie_source::receipt::has_new_receipt;
 use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture};
 use tokio::task::{JoinHandle, JoinSet};
@@ -301,7 +302,7 @@ impl Run<'_> {
     async fn give_up_silent_source(&mut self) -> Result<()> {
         let Some(cause) = self.unresponsive.too_long(Instant::now()).map(str::to_owned) else { return Ok(()) };
         self.flush().await?;
-        Err(source::unreachable("watch for changes", self.backup.source.endpoints(), cause))
+        Err(etcd::unreachable("watch for changes", self.backup.source.endpoints(), cause))
     }
 
     /// Processes an event of the source. Returns an error if the history can't be continued.

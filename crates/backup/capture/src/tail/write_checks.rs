@@ -4,13 +4,13 @@ use std::time::Instant;
 
 use eyrie_archive::Result;
 use eyrie_archive::progress::Event;
-use eyrie_archive::receipt::RestoreReceipt;
 use eyrie_archive::write_checks::describe_write_check;
 use eyrie_catalog::limits::COLLECTIONS_NAMED_MAX;
 use eyrie_catalog::record::{ChannelMark, CheckState, CheckedWrites, NamedPoint, WriteCheck};
 use eyrie_catalog::rows::RowLog;
 use eyrie_catalog::{Catalog, EndBound, PointInTime, RecordBody, RestoreRequest, Revision, Scope};
 use eyrie_milvus_formats::ids::CollectionId;
+use eyrie_source::receipt::RestoreReceipt;
 use tokio::task::JoinSet;
 
 use super::run::Run;

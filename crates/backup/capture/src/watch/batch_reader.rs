@@ -17,8 +17,8 @@ use std::time::Duration;
 use eyrie_api::client::CallError;
 use eyrie_api::pb::watch_request::RequestUnion;
 use eyrie_api::pb::{WatchCancelRequest, WatchCreateRequest, WatchRequest};
-use eyrie_archive::limits::ASK_LIMIT;
 use eyrie_basics::UnixMillis;
+use eyrie_source::limits::ASK_LIMIT;
 use eyrie_state::Revision;
 use tokio::time::{Instant, timeout};
 

@@ -26,10 +26,11 @@ use eyrie_api::pb::{
     RangeRequest, RangeResponse, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
 use eyrie_archive::change::RevisionChanges;
-use eyrie_archive::limits::{ASK_LIMIT, MESSAGE_LEN_MAX, RESTORED_REVISION_JUMP};
-use eyrie_archive::source::Source;
+use eyrie_archive::limits::MESSAGE_LEN_MAX;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_basics::{Backoff, UnixMillis};
+use eyrie_source::etcd::Source;
+use eyrie_source::limits::{ASK_LIMIT, RESTORED_REVISION_JUMP};
 use eyrie_state::{ClusterId, Revision};
 use futures::FutureExt;
 use tokio::sync::{mpsc, oneshot};

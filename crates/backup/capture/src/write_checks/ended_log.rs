@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 
 use eyrie_archive::Result;
-use eyrie_archive::queue::earliest_id;
 use eyrie_archive::rows::{RowCount, millis_of};
 use eyrie_archive::unguarded::row_files::read_counts;
 use eyrie_catalog::UnixMillis;
@@ -15,6 +14,7 @@ use eyrie_milvus_formats::Roots;
 use eyrie_milvus_formats::ids::{CollectionId, HybridTs};
 use eyrie_milvus_formats::wal::{Body, LogMessage, LogPositions, StoredSegments, Transactions};
 use eyrie_milvus_queues::kind_of_type;
+use eyrie_source::queue::earliest_id;
 
 use super::stored_deletes::StoredDeletes;
 use super::{CheckResult, CurrentQueue, WriteChecker};

@@ -7,12 +7,12 @@ mod replay;
 mod stored_deletes;
 
 use eyrie_archive::Result;
-use eyrie_archive::milvus_bucket::MilvusBucket;
-use eyrie_archive::queue::{Probe, locate_queue};
 use eyrie_catalog::record::{CheckState, MissingWrites};
 use eyrie_milvus_formats::wal::{LogPositions, StoredSegments};
 use eyrie_milvus_formats::{QueueKind, Roots};
 use eyrie_milvus_queues::{Channel, Queue, QueueReader};
+use eyrie_source::milvus_bucket::MilvusBucket;
+use eyrie_source::queue::{Probe, locate_queue};
 
 use crate::rows::read_positions;
 use crate::snapshot::BackupJob;

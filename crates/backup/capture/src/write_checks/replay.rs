@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_archive::receipt::{ReplaySummary, RestoreReceipt};
 use eyrie_archive::{ErrorKind, Result};
 use eyrie_catalog::Revision;
 use eyrie_catalog::record::{CheckState, Collection, MissingWrites};
 use eyrie_milvus_formats::Roots;
 use eyrie_milvus_formats::ids::HybridTs;
 use eyrie_milvus_formats::wal::{LogPositions, Presence, ReplayScan, ReplayedShard, StoredSegments};
+use eyrie_source::receipt::{ReplaySummary, RestoreReceipt};
 
 use super::{CheckResult, WriteChecker};
 

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use eyrie_archive::findings::{ChangeOutcome, ChangeWarning, CollectionWarning, Remedy, RowWarning, Warning};
 use eyrie_archive::key_space::KeySpace;
-use eyrie_archive::limits::MILVUS_CLOCK_LEAD_MAX_MS;
 use eyrie_archive::rows::millis_of;
 use eyrie_archive::{Error, ErrorKind, HeldFiles, Point, Result};
 use eyrie_catalog::rows::RowGap;
@@ -17,6 +16,7 @@ use eyrie_milvus_formats::ids::{CollectionId, HybridTs};
 use eyrie_milvus_formats::logical::meta::{CollectionBackup, SegmentBackup};
 use eyrie_milvus_formats::wal::{Body, LogMessage, LogPositions, NewLog, Replay, SegmentBuilder};
 use eyrie_milvus_formats::{Key, Roots};
+use eyrie_source::limits::MILVUS_CLOCK_LEAD_MAX_MS;
 use eyrie_text::command;
 
 use super::ReplayedWrites;

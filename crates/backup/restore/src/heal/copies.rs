@@ -10,13 +10,13 @@ use bytes::Bytes;
 use eyrie_archive::cut_files::is_cut_in_archive;
 use eyrie_archive::damage::is_damage;
 use eyrie_archive::key_space::KeySpace;
-use eyrie_archive::source::Source;
 use eyrie_archive::{ErrorKind, Result};
 use eyrie_catalog::{Entry, PointInTime, Revision, TimelineId};
 use eyrie_milvus_formats::ids::SegmentPath;
 use eyrie_milvus_formats::object::{is_written_again, may_change};
 use eyrie_milvus_formats::rebuild::is_derived;
 use eyrie_milvus_formats::{Key, ObjectClass, Roots, remedy};
+use eyrie_source::etcd::Source;
 
 use super::HealRequest;
 use crate::limits::PROOF_POINTS_MAX;

@@ -7,9 +7,6 @@ use std::path::{Path, PathBuf};
 
 use eyrie_archive::config::Config;
 use eyrie_archive::damage::is_damage;
-use eyrie_archive::milvus_bucket::MilvusBucket;
-use eyrie_archive::milvus_bucket::local_storage::Nesting;
-use eyrie_archive::milvus_bucket::own_names::REPLACED;
 use eyrie_archive::{Error, Result};
 use eyrie_basics::UnixMillis;
 use eyrie_catalog::Entry;
@@ -17,6 +14,9 @@ use eyrie_milvus_formats::ObjectRef;
 use eyrie_object_storage::bucket::{BucketUrl, CopyCheck};
 use eyrie_object_storage::owner::Owner;
 use eyrie_object_storage::progress::Reporter;
+use eyrie_source::milvus_bucket::MilvusBucket;
+use eyrie_source::milvus_bucket::local_storage::Nesting;
+use eyrie_source::milvus_bucket::own_names::REPLACED;
 use futures::{StreamExt, TryStreamExt};
 
 use super::HealRequest;

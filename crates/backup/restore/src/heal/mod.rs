@@ -19,13 +19,13 @@ use std::path::PathBuf;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::config::Config;
-use eyrie_archive::milvus_bucket::MilvusBucket;
-use eyrie_archive::milvus_bucket::local_storage::{Nesting, configured_subfolder};
-use eyrie_archive::source::Source;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_basics::UnixMillis;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
+use eyrie_source::etcd::Source;
+use eyrie_source::milvus_bucket::MilvusBucket;
+use eyrie_source::milvus_bucket::local_storage::{Nesting, configured_subfolder};
 
 use self::copies::{CopyFinder, FoundCopies, NoCopy};
 use self::keys::KeyChange;

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-use eyrie_archive::milvus_bucket::local_storage::Nesting;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_object_storage::owner::Owner;
+use eyrie_source::milvus_bucket::local_storage::Nesting;
 use serde::Serialize;
 
 use super::HealRequest;

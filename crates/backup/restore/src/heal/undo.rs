@@ -6,15 +6,14 @@ use std::path::{Path, PathBuf};
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::config::Config;
-use eyrie_archive::key_space::KeySpace;
 use eyrie_archive::pin::state_folder;
-use eyrie_archive::source::Source;
 use eyrie_archive::wording::plural;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_basics::UnixMillis;
 use eyrie_catalog::{Revision, Sha256};
 use eyrie_disk::atomic;
 use eyrie_milvus_formats::Key;
+use eyrie_source::etcd::Source;
 use eyrie_text::{advice, command};
 use serde::{Deserialize, Serialize};
 
@@ -62,7 +61,7 @@ pub struct PreparedUndo {
 #[boxed]
 pub async fn prepare_undo(config: &Config, file: &Path) -> Result<PreparedUndo> {
     let saved = read(file)?;
-    let keys = KeySpace::of_source(&Source::connect(&config.source()?).await?).await?;
+    let keys = Source::connect(&config.source()?).await?.read_key_space().await?;
 
     let mut plan = UndoPlan::default();
     for layout in layouts_of(&keys, None) {

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::Result;
 use eyrie_archive::key_space::KeySpace;
-use eyrie_archive::milvus_bucket::MilvusBucket;
-use eyrie_archive::source::Source;
 use eyrie_milvus_formats::damage::Sizes;
 use eyrie_milvus_formats::instance::Instance;
+use eyrie_source::etcd::Source;
+use eyrie_source::milvus_bucket::MilvusBucket;
 use futures::{StreamExt, TryStreamExt};
 
 use super::archived::ArchivedFiles;

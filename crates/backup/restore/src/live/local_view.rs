@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use eyrie_archive::Result;
-use eyrie_archive::milvus_bucket::MilvusBucket;
-use eyrie_archive::milvus_bucket::elsewhere::INSERT_LOGS;
-use eyrie_archive::milvus_bucket::local_storage::Nesting;
 use eyrie_milvus_formats::damage::{DamagedCollection, DamagedFile, Fault};
 use eyrie_milvus_formats::instance::Instance;
 use eyrie_milvus_formats::local_storage::{LocalLayout, MIGRATION_LOCK, is_nesting, may_be_nested, strip_subfolder};
+use eyrie_source::milvus_bucket::MilvusBucket;
+use eyrie_source::milvus_bucket::elsewhere::INSERT_LOGS;
+use eyrie_source::milvus_bucket::local_storage::Nesting;
 use eyrie_text::{command, printable};
 use futures::TryStreamExt;
 use serde::Serialize;

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use bytes::Bytes;
-use eyrie_archive::change::Event;
+use eyrie_archive::change::{Event, read_history};
 use eyrie_archive::key_space::KeySpace;
 use eyrie_archive::limits::DOCUMENT_BYTES_MAX;
-use eyrie_archive::milvus_bucket::MilvusBucket;
-use eyrie_archive::{Error, ErrorKind, Result, source};
+use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_disk::snapshot::SnapshotFile;
 use eyrie_milvus_formats::instance::Instance;
 use eyrie_milvus_formats::{Layout, ObjectRef, find_root};
+use eyrie_source::milvus_bucket::MilvusBucket;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 
@@ -96,7 +96,7 @@ pub(super) fn read_snapshot(path: &Path) -> Result<KeySpace> {
     let file = SnapshotFile::open_for_restore(path, len.is_multiple_of(SNAPSHOT_BLOCK_LEN)).map_err(invalid)?;
 
     let mut keys = KeySpace::default();
-    let read = source::history(&file, |changes| {
+    let read = read_history(&file, |changes| {
         keys.revision = changes.revision;
         for event in changes.events {
             match event {

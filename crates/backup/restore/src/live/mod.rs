@@ -21,12 +21,12 @@ use std::path::Path;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::config::Config;
-use eyrie_archive::milvus_bucket::MilvusBucket;
-use eyrie_archive::source::Source;
 use eyrie_archive::{Error, ErrorKind, Result};
 pub use eyrie_milvus_formats::damage::DamagedCollection;
 pub(crate) use eyrie_milvus_formats::damage::{DamagedFile, DamagedSegment, Fault};
 use eyrie_object_storage::crypto::Identities;
+use eyrie_source::etcd::Source;
+use eyrie_source::milvus_bucket::MilvusBucket;
 
 pub use self::api::{ApiState, RunningMilvus, SettingsReport};
 pub(crate) use self::archived::ArchivedFiles;

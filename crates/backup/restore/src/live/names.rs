@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::config::Config;
-use eyrie_archive::source::Source;
 use eyrie_archive::{Archive, Result};
 use eyrie_catalog::{Catalog, PointInTime, Revision};
 use eyrie_milvus_formats::census::Census;
 use eyrie_milvus_formats::{Key, Roots};
+use eyrie_source::etcd::Source;
 use eyrie_text::printable;
 use serde_json::Value;
 

@@ -1,10 +1,10 @@
 //! The result of a check of Milvus's bucket, for people and as JSON.
 
-use eyrie_archive::milvus_bucket::MilvusBucket;
 use eyrie_archive::wording::plural;
 use eyrie_catalog::Revision;
 use eyrie_milvus_formats::damage::{DamagedCollection, DamagedFile, Sizes};
 use eyrie_milvus_formats::instance::Instance;
+use eyrie_source::milvus_bucket::MilvusBucket;
 use serde::Serialize;
 
 use super::archived::ArchivedFiles;

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use eyrie_archive::Result;
 use eyrie_archive::key_space::KeySpace;
-use eyrie_archive::source::Source;
 use eyrie_basics::UnixMillis;
 use eyrie_catalog::Revision;
 use eyrie_paged::PagedMap;
+use eyrie_source::etcd::Source;
 
 /// The keys of the source at one revision. Those that are no text are left out: they are not of a Milvus.
 #[derive(Debug)]

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use eyrie_archive::Result;
 use eyrie_archive::cut_files::examine_in_bucket;
-use eyrie_archive::milvus_bucket::MilvusBucket;
 use eyrie_archive::zeroed_logs::is_zeroed_log;
 use eyrie_milvus_formats::damage::{DamagedFile, Fault, Sizes};
 use eyrie_milvus_formats::file_ends::FileEnd;
 use eyrie_milvus_formats::instance::Instance;
+use eyrie_source::milvus_bucket::MilvusBucket;
 use futures::{StreamExt, TryStreamExt};
 
 use super::ArchivedFiles;

@@ -4,13 +4,13 @@ use std::time::SystemTime;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::config::Config;
-use eyrie_archive::milvus_bucket::MilvusBucket;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_catalog::Revision;
 use eyrie_milvus_formats::consistency::Sum;
 use eyrie_milvus_formats::instance::Instance;
 use eyrie_milvus_formats::usage::{Usage, UsageCounter};
 use eyrie_object_storage::progress::Reporter;
+use eyrie_source::milvus_bucket::MilvusBucket;
 use futures::TryStreamExt;
 use serde::Serialize;
 

@@ -2,9 +2,8 @@
 
 use std::path::PathBuf;
 
-use eyrie_archive::config::Config;
+use eyrie_archive::config::{Config, SourceConfig};
 use eyrie_archive::findings::Warning;
-use eyrie_archive::source::SourceConfig;
 use eyrie_milvus_queues::QueueConfig;
 use eyrie_object_storage::bucket::BucketConfig;
 

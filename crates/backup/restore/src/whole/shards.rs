@@ -7,12 +7,12 @@
 //! A receipt has a digest of the names, the archived hashes, and the entity tags and times in the listing. So it
 //! matches only the same contents, and only while none of them was written again.
 
-use eyrie_archive::milvus_bucket::own_names::RECEIPT;
 use eyrie_archive::{Error, Result};
 pub use eyrie_catalog::Shard;
 use eyrie_catalog::receipts::ListedFile;
 use eyrie_catalog::{Entry, SourcePath};
 use eyrie_object_storage::bucket::Bucket;
+use eyrie_source::milvus_bucket::own_names::RECEIPT;
 use futures::{StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 

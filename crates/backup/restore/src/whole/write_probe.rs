@@ -1,8 +1,8 @@
 //! Tries the right to write to a bucket, which only a write can show.
 
-use eyrie_archive::milvus_bucket::own_names::RECEIPT;
 use eyrie_archive::{Error, Result};
 use eyrie_object_storage::bucket::Bucket;
+use eyrie_source::milvus_bucket::own_names::RECEIPT;
 
 /// Writes and deletes an object below `prefix`. Creates the bucket if it is missing.
 ///

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 use eyrie_agent::assessment::{SharedPlace, is_same_server};
 use eyrie_agent::{Followed, locate, send_test_notice};
 use eyrie_archive::config::{Config, MilvusSection, QueueConfig};
-use eyrie_archive::source::Source;
 use eyrie_archive::traces::find_use;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_capture::QueueRetention;
@@ -13,6 +12,7 @@ use eyrie_milvus_formats::Roots;
 use eyrie_milvus_formats::census::Census;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_restore::live::{ApiState, RunningMilvus};
+use eyrie_source::etcd::Source;
 
 use super::inside::{CONNECTION_LIMIT, Checks, Findings};
 use super::untested::warn_of_parts;

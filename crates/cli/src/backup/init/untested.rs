@@ -2,9 +2,9 @@
 
 use eyrie_archive::Result;
 use eyrie_archive::config::Config;
-use eyrie_archive::source::Source;
 use eyrie_milvus_formats::local_storage::{STATISTICS_FAULT, STATISTICS_REMEDY};
 use eyrie_milvus_formats::{Catalog, Key, ReleaseFault, Roots};
+use eyrie_source::etcd::Source;
 use eyrie_text::{command, printable};
 
 /// The only release of its line that was run.

@@ -3,11 +3,11 @@
 
 use eyrie_agent::recovery::{self, NeededRestore, PlainRecovery};
 use eyrie_archive::config::Config;
-use eyrie_archive::queue::apply_queue_switch;
 use eyrie_archive::{Archive, Result};
 use eyrie_catalog::{TimelineId, UnixMillis};
 use eyrie_object_storage::progress::{Event, Reporter};
 use eyrie_restore::whole::RestorePlan;
+use eyrie_source::queue::apply_queue_switch;
 use eyrie_text::command;
 use serde_json::json;
 

@@ -2,13 +2,13 @@
 
 use eyrie_archive::config::MilvusSection;
 use eyrie_archive::key_space::KeySpace;
-use eyrie_archive::milvus_bucket::MilvusBucket;
 use eyrie_catalog::Revision;
 use eyrie_ctl::cli::Parsed;
 use eyrie_ctl::exit::Failure;
 use eyrie_disk::rescue::Rescue;
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl};
 use eyrie_restore::live::{self, BucketReport, BucketVerdict};
+use eyrie_source::milvus_bucket::MilvusBucket;
 use serde::Serialize;
 
 /// The result of the check. A failure is a part of the report: the rescue itself has succeeded.

@@ -11,9 +11,10 @@ use eyrie_api::pb::{
     DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RequestOp, ResponseHeader, TxnRequest,
 };
 use eyrie_archive::change::{Event, RevisionChanges};
-use eyrie_archive::source::{Source, SourceConfig};
+use eyrie_archive::config::SourceConfig;
 use eyrie_archive::{Error, ErrorKind};
 use eyrie_capture::watch::{BatchSettings, ChangeStream, ResumePoint, SourceEvent};
+use eyrie_source::etcd::Source;
 use eyrie_state::{ClusterId, Revision};
 use eyrie_test_support::assert_says;
 use tokio::io::copy_bidirectional;

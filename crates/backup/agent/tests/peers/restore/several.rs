@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use eyrie_archive::milvus_bucket::MilvusBucket;
 use eyrie_archive::{Archive, ErrorKind, unguarded};
 use eyrie_capture::snapshot::BackupJob;
 use eyrie_catalog::{Archived, Catalog};
@@ -12,6 +11,7 @@ use eyrie_object_storage::progress::Reporter;
 use eyrie_restore::whole::{
     Changes, InstanceSelection, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, RestorePlan, prepare,
 };
+use eyrie_source::milvus_bucket::MilvusBucket;
 use eyrie_test_support::{assert_says, phrase, says};
 use futures::TryStreamExt;
 use tokio::sync::oneshot;

@@ -4,14 +4,13 @@ use std::collections::BTreeSet;
 use std::io::Write;
 
 use bytes::Bytes;
-use eyrie_archive::change::RevisionChanges;
+use eyrie_archive::change::{RevisionChanges, read_history};
 use eyrie_archive::damage::is_index_damage;
 use eyrie_archive::key_space::invalid_database;
 use eyrie_archive::limits::{TAIL_FETCHES, UNPACK_LEN_MAX};
 use eyrie_archive::scratch::{create_temporary, nameless, temporary_fault};
 use eyrie_archive::segment::Segment;
-use eyrie_archive::source::{self, TrailerCheck};
-use eyrie_archive::unguarded::{self, catalog, download};
+use eyrie_archive::unguarded::catalog;
 use eyrie_archive::{Archive, Error, ErrorKind, Result, content, modified_at};
 use eyrie_catalog::catalog::{FoundSegment, Outage, parse_full_name, parse_segment_name};
 use eyrie_catalog::names::{self, Encoding};
@@ -22,6 +21,7 @@ use eyrie_milvus_formats::RootFinder;
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::ByteRange;
 use eyrie_object_storage::crypto::open;
+use eyrie_source::etcd::{self, TrailerCheck};
 use futures::{StreamExt, TryStreamExt};
 
 use crate::watch;
@@ -38,7 +38,7 @@ pub(super) struct Found {
 /// Reads every snapshot and segment. Each has a hash of its own content.
 pub(super) async fn read_all(archive: &Archive) -> Result<Found> {
     let mut found = Found::default();
-    for entry in catalog::list(archive.bucket(), names::FULL).await? {
+    for entry in catalog::list(archive.unguarded().bucket(), names::FULL).await? {
         let Ok(path) = StoredPath::new(entry.key) else { continue };
         let Some((timeline, revision)) = parse_full_name(&path) else { continue };
         let full = read_full(archive, &path, revision, modified_at(&entry.stat)).await;
@@ -48,7 +48,7 @@ pub(super) async fn read_all(archive: &Archive) -> Result<Found> {
 
     let of_fulls: BTreeSet<_> = found.fulls.iter().map(|(timeline, full)| (*timeline, full.revision)).collect();
     let of_fulls = &of_fulls;
-    let listed = catalog::list(archive.bucket(), names::TAIL).await?;
+    let listed = catalog::list(archive.unguarded().bucket(), names::TAIL).await?;
     let paths = listed.into_iter().filter_map(|entry| StoredPath::new(entry.key).ok());
     let reads = paths
         .filter_map(|path| Some((parse_segment_name(&path)?, path)))
@@ -89,18 +89,18 @@ async fn read_full(
     modified: Option<UnixMillis>,
 ) -> Result<FullTaken> {
     let (database, plain) = download_snapshot(archive, path).await?;
-    let (len, sha256) = archive.bucket().hash(path.as_str(), storage::bucket::Hash::Sha256).await?;
+    let (len, sha256) = archive.unguarded().bucket().hash(path.as_str(), storage::bucket::Hash::Sha256).await?;
     let invalid = |fault: eyrie_disk::Error| invalid_database(path, &fault);
 
     let (mut roots, mut last) = (RootFinder::default(), None);
-    source::history(&database, |changes| {
+    read_history(&database, |changes| {
         for event in &changes.events {
             roots.see(event.key());
         }
         last = Some(changes);
     })
     .map_err(invalid)?;
-    let source::LiveSummary { key_count: keys, digest, .. } = source::count_and_hash(&database).map_err(invalid)?;
+    let etcd::LiveSummary { key_count: keys, digest, .. } = etcd::count_and_hash(&database).map_err(invalid)?;
     if last.as_ref().map_or(1, |last| last.revision.0).max(digest.revision) != revision.0 {
         return Err(Error::new(ErrorKind::Damaged, "the revision in the file differs from the file's name"));
     }
@@ -125,7 +125,8 @@ async fn read_full(
 
 async fn download_snapshot(archive: &Archive, path: &StoredPath) -> Result<(SnapshotFile, Plain)> {
     let failed = |cause| temporary_fault(&archive.scratch, &cause);
-    let stored = archive.bucket().read_stream(path.as_str(), ByteRange::ALL).await?.bytes.map_err(Error::from);
+    let stored =
+        archive.unguarded().bucket().read_stream(path.as_str(), ByteRange::ALL).await?.bytes.map_err(Error::from);
     let mut content = open(stored, Encoding::of(path), &archive.identities, u64::MAX).await?;
     let (mut file, mut check) = (create_temporary(&archive.scratch).map_err(failed)?, TrailerCheck::default());
     while let Some(chunk) = content.try_next().await? {
@@ -145,7 +146,7 @@ async fn read_segment(
     (timeline, first, last): (TimelineId, Revision, Revision),
     of_fulls: &BTreeSet<(TimelineId, Revision)>,
 ) -> Result<FoundSegment> {
-    let file: Bytes = archive.bucket().read_max(path.as_str(), UNPACK_LEN_MAX).await?;
+    let file: Bytes = archive.unguarded().bucket().read_max(path.as_str(), UNPACK_LEN_MAX).await?;
     let stored =
         Stored { path: path.clone(), len: file.len() as u64, hash: Sha256::of(&file).into(), locked_until_ms: None };
     let file = futures::stream::iter([Ok::<_, Error>(file)]);

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use eyrie_archive::milvus_bucket::MilvusBucket;
 use eyrie_archive::progress::{Count, Event, Reporter};
 use eyrie_archive::unguarded::pack::PackWriter;
-use eyrie_archive::{Archive, Error, ErrorKind, Result, unguarded};
+use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_catalog::receipts::{ListedFile, Receipt, ShardCopy};
 use eyrie_catalog::{Index, Shard};
 use eyrie_milvus_formats::References;
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_paged::PagedList;
+use eyrie_source::milvus_bucket::MilvusBucket;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
@@ -98,7 +98,7 @@ impl ShardJob<'_> {
             () = &mut *stop => return Ok(ShardSummary::default()),
         };
 
-        let (from, to) = (self.milvus.bucket.clone(), self.archive.bucket().clone());
+        let (from, to) = (self.milvus.bucket.clone(), self.archive.unguarded().bucket().clone());
         let is_packing = self.pack_from > 0 && tasks.len() >= self.pack_from;
         let mut copying = Copying {
             job: self,
@@ -126,7 +126,7 @@ impl ShardJob<'_> {
 
     async fn plan(&self, milvus: Vec<References>, index: Index, summary: &mut ShardSummary) -> Result<PagedList<Task>> {
         let sealed_to = self.seal_to.texts();
-        let mut files = receipts::list(self.archive.bucket()).await?;
+        let mut files = receipts::list(self.archive.unguarded().bucket()).await?;
         if let Some(other) = files.iter().find(|file| !file.name.is_sealed_to(&sealed_to)) {
             self.reporter.warn(format!(
                 "shard {} has used different recipients. The final step adopts only the copies that are encrypted for \
@@ -140,7 +140,8 @@ impl ShardJob<'_> {
         let share = share::select(self.shard, &milvus);
         drop(milvus);
         let source = receipts::list_files(&self.milvus.bucket, &[&self.milvus.objects_at.prefix()]).await?;
-        let earlier = receipts::confirm(self.archive.bucket(), &files, &sealed_to, source.clone()).await?.copies;
+        let earlier =
+            receipts::confirm(self.archive.unguarded().bucket(), &files, &sealed_to, source.clone()).await?.copies;
 
         let mut tasks = PagedList::new();
         for (path, is_required) in share {
@@ -271,7 +272,7 @@ impl Copying<'_> {
             return;
         }
         let (pack, objects) = (std::mem::take(&mut self.pack), std::mem::take(&mut self.in_pack));
-        let archive = self.job.archive.bucket().clone();
+        let archive = self.job.archive.unguarded().bucket().clone();
         self.packs_in_flight += 1;
         self.jobs.spawn(async move { Finished::Pack(objects, pack.store(&archive).await.map_err(of_upload)) });
     }
@@ -283,7 +284,7 @@ impl Copying<'_> {
     async fn write_receipt(&mut self, is_last: bool) -> Result<()> {
         let copies = std::mem::take(&mut self.done);
         let receipt = Receipt { shard: self.job.shard, sealed_to: self.job.seal_to.texts(), is_last, copies };
-        receipts::write(self.job.archive.bucket(), &receipt).await?;
+        receipts::write(self.job.archive.unguarded().bucket(), &receipt).await?;
 
         let ShardSummary { objects, bytes, .. } = self.summary;
         self.job.reporter.report(Event::Objects(Count { objects, bytes, open: self.remaining, holes: 0 }));

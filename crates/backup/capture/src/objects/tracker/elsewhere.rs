@@ -10,11 +10,11 @@
 //! Only a release that [may use other folders](References::may_use_other_folders) is searched. A change to such a
 //! release causes a search, too, since it may have moved files that are archived.
 
-use eyrie_archive::milvus_bucket::elsewhere::{expected_path, segment_folder};
 use eyrie_catalog::Revision;
 use eyrie_milvus_formats::References;
 use eyrie_milvus_formats::object::is_written_again;
 use eyrie_paged::{PagedMap, PagedSet};
+use eyrie_source::milvus_bucket::elsewhere::{expected_path, segment_folder};
 
 use super::{FullListing, ObjectTracker, Recheck};
 

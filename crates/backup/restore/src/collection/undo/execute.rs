@@ -8,7 +8,6 @@ use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::findings::Remedy;
-use eyrie_archive::limits::MILVUS_CLOCK_LEAD_MAX_MS;
 use eyrie_archive::wording::plural;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_catalog::UnixMillis;
@@ -19,6 +18,7 @@ use eyrie_milvus_formats::salvage::PrimaryKey;
 use eyrie_milvus_formats::undo::{Fate, Step};
 use eyrie_milvus_logical as logical;
 use eyrie_object_storage::progress::Reporter;
+use eyrie_source::limits::MILVUS_CLOCK_LEAD_MAX_MS;
 use eyrie_text::{advice, command};
 
 use super::super::log_files::undecodable;

@@ -7,7 +7,6 @@ use async_recursion::async_recursion as boxed;
 use eyrie_archive::config::Config;
 use eyrie_archive::findings::Remedy;
 use eyrie_archive::key_space::KeySpace;
-use eyrie_archive::limits::MILVUS_CLOCK_LEAD_MAX_MS;
 use eyrie_archive::pin::state_folder;
 use eyrie_archive::rows::{last_of, millis_of};
 use eyrie_archive::{Archive, Error, ErrorKind, Result};
@@ -23,6 +22,7 @@ use eyrie_milvus_formats::salvage::schema::type_name;
 use eyrie_milvus_formats::undo::{Effect, Fate, RowLayout, Rules};
 use eyrie_milvus_formats::wal::{Body, LogPositions};
 use eyrie_object_storage::progress::Reporter;
+use eyrie_source::limits::MILVUS_CLOCK_LEAD_MAX_MS;
 use eyrie_text::{Advice, advice, command};
 
 use super::super::copy::advise_on_archive;

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use eyrie_archive::findings::Remedy;
-use eyrie_archive::limits::MILVUS_CLOCK_LEAD_MAX_MS;
 use eyrie_archive::rows::{RowCache, last_of, millis_of};
 use eyrie_archive::running_backup::request_renewal;
 use eyrie_archive::{Archive, Error, ErrorKind, Result};
@@ -14,6 +13,7 @@ use eyrie_milvus_formats::broadcast::{Broadcast, BroadcastKind};
 use eyrie_milvus_formats::ids::HybridTs;
 use eyrie_milvus_formats::wal::{Body, LogMessage, Shard, Transactions, truncates_shard};
 use eyrie_milvus_queues::Message;
+use eyrie_source::limits::MILVUS_CLOCK_LEAD_MAX_MS;
 use eyrie_text::command;
 
 use crate::limits::{UNDO_MARK_AGE_MAX_MS, UNDO_POLL, UNDO_SILENCE_MAX, UNDO_WAIT_MAX};

@@ -6,12 +6,12 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use eyrie_archive::milvus_bucket::proofs::{prove, prove_current, write_record};
 use eyrie_catalog::Entry;
 use eyrie_catalog::index::Proof;
 use eyrie_milvus_formats::object::is_written_again;
 use eyrie_object_storage::bucket::Stat;
 use eyrie_object_storage::progress::Reporter;
+use eyrie_source::milvus_bucket::proofs::{prove, prove_current, write_record};
 
 use crate::limits::{RESTORE_RECORD_BYTES, RESTORE_RECORD_OBJECTS_MAX, RESTORE_RECORDED_BYTES_MIN};
 use crate::whole::plan::{Listing, ObjectAction, ObjectTarget, PlannedObjects, PreparedRestore};

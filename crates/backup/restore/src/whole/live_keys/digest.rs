@@ -1,8 +1,8 @@
 //! A hash of all live keys, by which a restored store is compared with its source.
 
 use eyrie_archive::Result;
-use eyrie_archive::source::Source;
 use eyrie_catalog::Revision;
+use eyrie_source::etcd::Source;
 use serde::Serialize;
 
 use crate::limits::HASHED_AT_ONCE_BYTES;

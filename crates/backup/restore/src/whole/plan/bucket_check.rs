@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
+use eyrie_archive::config::SourceConfig;
 use eyrie_archive::findings::{ArchivedShare, Remedy};
-use eyrie_archive::milvus_bucket::location::not_there;
-use eyrie_archive::queue::has_checkpoints;
-use eyrie_archive::source::{Source, SourceConfig};
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_catalog::receipts::ListedFile;
 use eyrie_catalog::{Entry, SourcePath, UnixMillis};
@@ -14,6 +12,9 @@ use eyrie_milvus_formats::wal::LogPositions;
 use eyrie_milvus_formats::{Layout, LossImpact, ObjectRef, QueueKind, References};
 use eyrie_milvus_queues::{Queue, QueueConfig};
 use eyrie_paged::{PagedList, PagedSet};
+use eyrie_source::etcd::Source;
+use eyrie_source::milvus_bucket::location::not_there;
+use eyrie_source::queue::has_checkpoints;
 use futures::{StreamExt, TryStreamExt};
 use prost::Message;
 

@@ -14,7 +14,6 @@ use std::collections::BTreeSet;
 
 use eyrie_archive::cut_files::SuspectFiles;
 use eyrie_archive::findings::{ObjectDoubt, Remedy, Warning};
-use eyrie_archive::milvus_bucket::local_storage::Nesting;
 use eyrie_archive::zeroed_logs::is_zeroed_log;
 use eyrie_archive::{Error, ErrorKind, HeldFiles, Point, Result};
 use eyrie_catalog::index::Proof;
@@ -23,6 +22,7 @@ use eyrie_catalog::{Catalog, Entry, Index, KeysNeeded, SourcePath, Timeline, Uni
 use eyrie_milvus_formats::rebuild::is_derived;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_paged::{PagedMap, PagedSet};
+use eyrie_source::milvus_bucket::local_storage::Nesting;
 use futures::{StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 

@@ -4,8 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use eyrie_archive::findings::Remedy;
-use eyrie_archive::limits::SAMPLED_OBJECTS;
-use eyrie_archive::milvus_bucket::elsewhere::expected_path;
 use eyrie_archive::wording::quoted;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_catalog::{Entry, Index, SourcePath, Timeline};
@@ -18,6 +16,8 @@ use eyrie_milvus_formats::{
     Transform, TransformReport, clean_root,
 };
 use eyrie_paged::PagedMap;
+use eyrie_source::limits::SAMPLED_OBJECTS;
+use eyrie_source::milvus_bucket::elsewhere::expected_path;
 use serde::{Deserialize, Serialize};
 
 use super::copies::ArchivedObjects;

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use eyrie_archive::cut_files::SuspectFiles;
 use eyrie_archive::findings::{Remedy, UnknownObjects, Warning};
-use eyrie_archive::milvus_bucket::local_storage::Nesting;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_catalog::record::HoleFound;
 use eyrie_milvus_formats::consistency::KeysToRemove;
 use eyrie_paged::PagedSet;
+use eyrie_source::milvus_bucket::local_storage::Nesting;
 
 use super::copies::{ArchivedObjects, Comparison, CopyPlan, ObjectAction, PlannedObjects};
 use super::milvus::{self, MilvusInstance};

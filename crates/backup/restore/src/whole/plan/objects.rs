@@ -4,7 +4,6 @@ use std::time::SystemTime;
 
 use eyrie_archive::Result;
 use eyrie_archive::cut_files::examine_in_bucket;
-use eyrie_archive::milvus_bucket::proofs::{is_record, prove_listed};
 use eyrie_catalog::index::Proof;
 use eyrie_catalog::receipts::ListedFile;
 use eyrie_catalog::{Entry, SourcePath};
@@ -12,6 +11,7 @@ use eyrie_milvus_formats::ObjectRoot;
 use eyrie_milvus_formats::file_ends::FileEnd;
 use eyrie_object_storage::bucket::{Bucket, ListingBounds, Stat};
 use eyrie_paged::PagedMap;
+use eyrie_source::milvus_bucket::proofs::{is_record, prove_listed};
 use futures::TryStreamExt;
 
 use super::ObjectsPlan;

@@ -1,11 +1,11 @@
 //! Makes sure that the restored Milvus looks for its objects where they are put.
 
-use eyrie_archive::milvus_bucket::elsewhere::INSERT_LOGS;
-use eyrie_archive::milvus_bucket::local_storage::{Nesting, subfolder_by_settings, with_nested_files};
 use eyrie_catalog::Entry;
 use eyrie_milvus_formats::local_storage::{MIGRATION_LOCK, NestedFiles, is_nesting, strip_subfolder, subfolder_of};
 use eyrie_milvus_formats::{Catalog, Layout, ObjectRoot};
 use eyrie_object_storage::bucket::BucketUrl;
+use eyrie_source::milvus_bucket::elsewhere::INSERT_LOGS;
+use eyrie_source::milvus_bucket::local_storage::{Nesting, subfolder_by_settings, with_nested_files};
 use eyrie_text::{command, printable};
 
 use super::copies::ArchivedObjects;

@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use eyrie_archive::findings::{RowWarning, Warning};
-use eyrie_archive::receipt::{RECEIPT_KEY, ReplaySummary, RestoreReceipt};
 use eyrie_archive::rows::millis_of;
 use eyrie_archive::{Result, WritesEnd};
 use eyrie_catalog::Revision;
 use eyrie_catalog::record::{CheckState, CheckedWrites, WriteCheck};
+use eyrie_source::receipt::{RECEIPT_KEY, ReplaySummary, RestoreReceipt};
 
 use super::planner::Planner;
 use super::revisions;

@@ -3,13 +3,13 @@
 use std::fmt;
 
 use bytes::Bytes;
-use eyrie_archive::queue::queue_window;
 use eyrie_archive::wording::{duration, plural};
 use eyrie_catalog::record::QueueWindow;
 use eyrie_catalog::{Catalog, Revision, Timeline, UnixMillis};
 use eyrie_milvus_formats::TransformReport;
 use eyrie_milvus_formats::census::Census;
 use eyrie_milvus_formats::ids::CollectionId;
+use eyrie_source::queue::queue_window;
 use eyrie_text::printable;
 use serde::Serialize;
 

@@ -5,10 +5,10 @@ use std::fs::File;
 use std::path::Path;
 
 use eyrie_archive::Result;
-use eyrie_archive::milvus_bucket::proofs::{RestoredProofs, prove_current};
 use eyrie_catalog::Entry;
 use eyrie_catalog::index::Proof;
 use eyrie_catalog::receipts::ListedFile;
+use eyrie_source::milvus_bucket::proofs::{RestoredProofs, prove_current};
 use eyrie_text::command;
 use rustix::fs::{SeekFrom, seek};
 

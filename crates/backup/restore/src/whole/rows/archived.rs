@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use eyrie_archive::damage::is_damage;
 use eyrie_archive::findings::{ChangeOutcome, RowWarning};
-use eyrie_archive::limits::MILVUS_CLOCK_LEAD_MAX_MS;
 use eyrie_archive::rows::{FetchedRows, last_of, millis_of};
 use eyrie_archive::{Error, ErrorKind, HeldFiles, Point, Result, WritesEnd};
 use eyrie_catalog::limits::ROWS_CURRENT_MS;
@@ -18,6 +17,7 @@ use eyrie_milvus_formats::ids::{CollectionId, HybridTs};
 use eyrie_milvus_formats::wal::{Body, LaterChange, LaterChanges, LogPositions, Replay, Request, Shard};
 use eyrie_milvus_formats::{QueueKind, Roots};
 use eyrie_milvus_queues::{LOCAL_WOODPECKER, Message, kind_of_type};
+use eyrie_source::limits::MILVUS_CLOCK_LEAD_MAX_MS;
 
 use super::files::{LogFile, Origin, Seam, choose_queue_type};
 use super::requests::{LeftOut, decode_all};

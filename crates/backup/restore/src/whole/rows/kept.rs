@@ -1,7 +1,6 @@
 //! Checks a queue that Milvus keeps, and repairs the keys for it.
 
 use eyrie_archive::findings::{ChangeOutcome, ChangeWarning, QueueWarning, Remedy, Warning};
-use eyrie_archive::queue::list_used_channels;
 use eyrie_archive::rows::millis_of;
 use eyrie_archive::wording::plural;
 use eyrie_archive::{Error, ErrorKind, Result, WritesEnd};
@@ -9,6 +8,7 @@ use eyrie_milvus_formats::QueueKind;
 use eyrie_milvus_formats::broadcast::{Broadcast, BroadcastKind};
 use eyrie_milvus_formats::wal::LogPositions;
 use eyrie_milvus_queues::{Queue, QueueConfig};
+use eyrie_source::queue::list_used_channels;
 
 use super::choice::QueueContent;
 use super::old_queue::{OldQueue, examine};

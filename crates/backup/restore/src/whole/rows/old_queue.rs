@@ -5,10 +5,7 @@ use std::sync::Arc;
 
 use eyrie_archive::config::Config;
 use eyrie_archive::findings::{QueueWarning, Remedy, Warning};
-use eyrie_archive::milvus_bucket::open_queue_bucket;
-use eyrie_archive::queue::{has_checkpoints, list_used_channels};
 use eyrie_archive::rows::{last_of, millis_of};
-use eyrie_archive::source::Source;
 use eyrie_archive::{Error, ErrorKind, Result, WritesEnd};
 use eyrie_catalog::{Timeline, UnixMillis};
 use eyrie_milvus_formats::census::Census;
@@ -17,6 +14,9 @@ use eyrie_milvus_formats::wal::LogPositions;
 use eyrie_milvus_formats::{Catalog, Roots};
 use eyrie_milvus_queues::{Queue, QueueConfig};
 use eyrie_object_storage::bucket::Bucket;
+use eyrie_source::etcd::Source;
+use eyrie_source::milvus_bucket::open_queue_bucket;
+use eyrie_source::queue::{has_checkpoints, list_used_channels};
 
 use super::choice::{QueueChoice, QueueContent, QueueFacts, RunSince};
 use super::{ArchivedRows, OldQueueUse, QueueTarget, RowSource};

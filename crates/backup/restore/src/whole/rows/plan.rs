@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use eyrie_archive::findings::{ChangeWarning, QueueWarning, Remedy, RowWarning, Warning};
-use eyrie_archive::queue::list_used_channels;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_milvus_formats::ids::CollectionId;
 use eyrie_milvus_formats::value::SegmentLevel;
@@ -12,6 +11,7 @@ use eyrie_milvus_formats::wal::{HiddenDeletes, NewWoodpecker};
 use eyrie_milvus_formats::{Catalog, Generation, Key, Layout, ObjectRoot, QueueKind, ReleaseFault, Roots};
 use eyrie_milvus_queues::{Channel, Needs, Preparation, Queue, QueueConfig};
 use eyrie_object_storage::bucket::Bucket;
+use eyrie_source::queue::list_used_channels;
 
 use super::choice::QueueContent;
 use super::old_queue::examine;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_archive::receipt::ReplaySummary;
 use eyrie_milvus_formats::ids::SegmentPath;
 use eyrie_milvus_formats::imports::ImportCommit;
 use eyrie_milvus_formats::{Key, QueueKind, Roots};
+use eyrie_source::receipt::ReplaySummary;
 use serde::{Deserialize, Serialize};
 
 use crate::whole::live_keys::Edit;

@@ -3,9 +3,6 @@
 use std::path::Path;
 
 use eyrie_archive::limits::ROWS_PART_LEN;
-use eyrie_archive::queue::{
-    LogState, Probe, begin_channel, has_checkpoints, last_read_ms, list_used_channels, read_on,
-};
 use eyrie_archive::rows::{TemporaryRows, last_of};
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_catalog::record::{ChannelMark, RowFile, RowLogStart, RowMark};
@@ -14,6 +11,7 @@ use eyrie_milvus_formats::QueueKind;
 use eyrie_milvus_formats::ids::HybridTs;
 use eyrie_milvus_formats::wal::{Body, LogMessage, LogPositions};
 use eyrie_milvus_queues::{Channel, Numbering, Queue, QueueConfig};
+use eyrie_source::queue::{LogState, Probe, begin_channel, has_checkpoints, last_read_ms, list_used_channels, read_on};
 use futures::future::join_all;
 
 /// The channels above the highest used one that are searched for later collections. Milvus has 16 by default, and takes the

@@ -6,14 +6,14 @@ pub mod location;
 pub mod own_names;
 pub mod proofs;
 
+use eyrie_archive::Result;
+use eyrie_archive::config::{MilvusSection, QueueConfig};
 use eyrie_catalog::record::Source;
 use eyrie_milvus_formats::{ObjectRoot, References, Roots, find_root};
-use eyrie_object_storage::bucket::{Bucket, BucketUrl};
+use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::limits::PARALLEL;
 
 use self::local_storage::{configured_subfolder, with_nested_files};
-use crate::Result;
-use crate::config::{MilvusSection, QueueConfig};
 
 /// Milvus's default root, expected if no instance has written keys yet.
 pub const ROOT_DEFAULT: &str = "by-dev";
@@ -31,16 +31,6 @@ pub struct MilvusBucket {
     pub parallel: usize,
     /// The [subfolder](eyrie_milvus_formats::local_storage) by Milvus's settings, if they are those of a local storage.
     pub subfolder: Option<String>,
-}
-
-impl MilvusSection {
-    /// Where the objects are in the bucket.
-    pub fn objects_at(&self) -> ObjectRoot {
-        match &self.bucket.url {
-            BucketUrl::File(path) => ObjectRoot::folder(&path.display().to_string()),
-            _ => ObjectRoot::bucket(&self.root_path),
-        }
-    }
 }
 
 impl MilvusBucket {

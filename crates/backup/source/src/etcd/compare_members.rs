@@ -8,13 +8,13 @@ use std::time::Duration;
 use async_recursion::async_recursion as boxed;
 use eyrie_api::client::{CallError, Repeat};
 use eyrie_api::pb::HashKvRequest;
+use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_disk::snapshot::HashKv;
 use eyrie_state::{MemberId, Revision};
 use tokio::time::Instant;
 
 use super::{DownloadedSnapshot, Member, Source, soon};
 use crate::limits::AGREE_LIMIT;
-use crate::{Error, ErrorKind, Result};
 
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(200);
 

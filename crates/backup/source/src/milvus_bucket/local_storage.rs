@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use eyrie_archive::config::MilvusSection;
 use eyrie_deployment::settings::{EffectiveSettings, read_settings};
 use eyrie_milvus_formats::local_storage::{
     DEFAULT_SUBFOLDER, MIGRATION_LOCK, NestedFiles, list_subfolders, may_be_nested, subfolder_of,
@@ -9,8 +10,6 @@ use eyrie_milvus_formats::local_storage::{
 use eyrie_milvus_formats::{Catalog, Generation, Layout, ReleaseFault};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_text::printable;
-
-use crate::config::MilvusSection;
 
 /// The subfolder in which a Milvus looks for some of its files, and nowhere else.
 #[derive(Clone, Debug)]

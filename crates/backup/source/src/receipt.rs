@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use eyrie_archive::point_in_time::format_at;
+use eyrie_archive::{RequestedPoint, Result};
 use eyrie_catalog::record::NamedPoint;
 use eyrie_catalog::{Catalog, EndBound, PointInTime, Revision, Scope, Timeline, TimelineId, UnixMillis};
 use eyrie_milvus_formats::wal::ReplayedShard;
 use serde::{Deserialize, Serialize};
 
+use crate::etcd::{DownloadedSnapshot, Source};
 use crate::limits::{RECEIPT_READ_LIMIT, RESTORED_REVISION_JUMP};
-use crate::point_in_time::format_at;
-use crate::source::{DownloadedSnapshot, Source};
-use crate::{RequestedPoint, Result};
 
 /// The receipt's key. It is outside of Milvus's root path.
 pub const RECEIPT_KEY: &[u8] = b"__eyrie/restore-receipt";

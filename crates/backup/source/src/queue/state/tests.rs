@@ -1,8 +1,8 @@
 use bytes::Bytes;
+use eyrie_archive::rows::decode_messages;
 use prost::encoding::{bytes as encode_bytes, uint64};
 
 use super::*;
-use crate::rows::decode_messages;
 
 const INSERT: u64 = 400;
 const DELETE: u64 = 401;

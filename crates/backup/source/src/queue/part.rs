@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use eyrie_archive::rows::{Part, RowCount, encode_message, millis_of};
 use eyrie_catalog::UnixMillis;
 use eyrie_milvus_formats::ids::{CollectionId, HybridTs};
 use eyrie_milvus_formats::wal::{Body, Request};
 use eyrie_milvus_queues::Message;
-
-use crate::rows::{Part, RowCount, encode_message, millis_of};
 
 #[derive(Debug, Default)]
 pub(super) struct PartBuilder {

@@ -8,6 +8,7 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use eyrie_archive::rows::{Part, millis_of};
 use eyrie_catalog::record::{ChannelMark, RowLogStart, RowMark};
 use eyrie_catalog::rows::RowLog;
 use eyrie_catalog::{Revision, UnixMillis};
@@ -21,7 +22,6 @@ use super::identity::MessageTime;
 use super::part::PartBuilder;
 use super::seen_rows::SeenRows;
 use crate::limits::{MILVUS_CLOCK_LEAD_MAX_MS, ROWS_RECENT_MESSAGES, ROWS_ROUNDS_MAX};
-use crate::rows::{Part, millis_of};
 
 /// A row log that is being written.
 #[derive(Debug)]

@@ -2,6 +2,9 @@
 
 use std::path::Path;
 
+use eyrie_archive::config::{Config, MilvusSection};
+use eyrie_archive::setup::find_queue_secret;
+use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_catalog::{TimelineId, UnixMillis};
 use eyrie_deployment::init::config::fill_in;
 use eyrie_deployment::settings::{FILES, Layers, Mode, Queue};
@@ -9,10 +12,6 @@ use eyrie_milvus_formats::QueueKind;
 use eyrie_milvus_queues::{QueueConfig, kind_of_type};
 use eyrie_object_storage::bucket::{Secret, SecretSource};
 use yaml_serde::Mapping;
-
-use crate::config::{Config, MilvusSection};
-use crate::setup::find_queue_secret;
-use crate::{Archive, Error, ErrorKind, Result};
 
 /// Replaces `milvus.queue` by the queue that the backup has last read in its place, so that a restore does not undo a
 /// switch. Changes nothing if that queue cannot be found; the configured one can take the same rows.

@@ -3,12 +3,13 @@
 use async_recursion::async_recursion as boxed;
 use eyrie_api::client::{Address, CallError, Client, Repeat};
 use eyrie_api::pb::{AlarmType, StatusRequest};
+use eyrie_archive::config::unusable_settings;
+use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_state::{ClusterId, MemberId, Revision, Term};
 use tokio::time::Instant;
 
 use super::{Source, failure};
 use crate::limits::STATUS_LIMIT;
-use crate::{Error, ErrorKind, Result};
 
 /// A member may lag this many log entries behind the most recent one.
 const LAG_MAX: u64 = 5_000;
@@ -81,7 +82,7 @@ impl Source {
                 "{} and {} belong to different clusters ({:x}, {:x})",
                 members[0].endpoint, other.endpoint, members[0].cluster.0, other.cluster.0
             );
-            return Err(failure::unusable_settings(cause).advise("use the endpoints of only one cluster"));
+            return Err(unusable_settings(cause).advise("use the endpoints of only one cluster"));
         }
         let newest_applied = members.iter().map(|member| member.applied).max().unwrap_or_default();
         let mut fit = Vec::new();

@@ -13,23 +13,21 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use bytes::Bytes;
 use eyrie_api::client::CallError;
 use eyrie_api::pb::SnapshotRequest;
 use eyrie_api::pb::maintenance_client::MaintenanceClient;
-use eyrie_basics::UnixMillis;
-use eyrie_disk::snapshot::{HASH_LEN, HashKv, SnapshotFile, is_bump};
+use eyrie_archive::change::{RevisionChanges, read_history};
+use eyrie_archive::limits::MESSAGE_LEN_MAX;
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_disk::snapshot::{HASH_LEN, HashKv, SnapshotFile};
 use eyrie_disk::storage_version;
 use eyrie_milvus_formats::RootFinder;
-use eyrie_state::record;
-use eyrie_state::{Position, Revision};
+use eyrie_state::Revision;
 use sha2::{Digest, Sha256};
 
 use super::live_records::{LiveRecords, LiveSummary, count_and_hash};
 use super::{Member, Source, soon};
-use crate::change::{Event, RevisionChanges};
-use crate::limits::{MESSAGE_LEN_MAX, SNAPSHOT_SILENCE_MAX};
-use crate::{Error, ErrorKind, Result};
+use crate::limits::SNAPSHOT_SILENCE_MAX;
 
 /// Name prefix of temporary files; the next run removes those that no running process has locked.
 const SCRATCH_PREFIX: &str = "eyrie-full-";
@@ -116,7 +114,7 @@ impl DownloadedSnapshot {
     /// # Errors
     /// The temporary file failed.
     pub fn history(&self, visit: impl FnMut(RevisionChanges)) -> Result<()> {
-        history(&self.database, visit).map_err(|fault| failed("read", "of the snapshot", fault))
+        read_history(&self.database, visit).map_err(|fault| failed("read", "of the snapshot", fault))
     }
 
     /// What a member with the same data returns instead of the digest if it runs another release, and the revision was raised.
@@ -124,49 +122,6 @@ impl DownloadedSnapshot {
         let (database, live) = (self.database.clone(), self.live.clone());
         let hash = tokio::task::spawn_blocking(move || live.hash_of_other_release(&database)).await?;
         hash.map_err(|fault| failed("read", "of the snapshot", fault))
-    }
-}
-
-/// Visits the complete history in a snapshot file, revision by revision, oldest first. For changes before the last
-/// compaction, only the last one of each key exists, so these revisions may be incomplete.
-///
-/// # Errors
-/// A record is invalid.
-pub fn history(file: &SnapshotFile, mut visit: impl FnMut(RevisionChanges)) -> Result<(), eyrie_disk::Error> {
-    let mut pending: Option<RevisionChanges> = None;
-    file.history::<eyrie_disk::Error>(|at: Position, tombstone, bytes| {
-        let revision = at.revision();
-        let events = if is_bump(bytes) { Vec::new() } else { vec![event(bytes, tombstone)] };
-        match &mut pending {
-            Some(open) if open.revision == revision => open.events.extend(events),
-            _ => {
-                let next = RevisionChanges { revision, received_at: UnixMillis::default(), events };
-                if let Some(complete) = pending.replace(next) {
-                    visit(complete);
-                }
-            }
-        }
-        Ok(())
-    })?;
-    if let Some(complete) = pending {
-        visit(complete);
-    }
-    Ok(())
-}
-
-fn event(bytes: &[u8], tombstone: bool) -> Event {
-    let bytes = Bytes::copy_from_slice(bytes);
-    // validated by `SnapshotFile::history`
-    let view = record::view(&bytes).unwrap_or_default();
-    if tombstone {
-        return Event::Delete { key: bytes.slice(view.key) };
-    }
-    Event::Put {
-        key: bytes.slice(view.key),
-        value: bytes.slice(view.value),
-        create_revision: Revision(view.create_revision),
-        version: view.version,
-        lease: view.lease,
     }
 }
 
@@ -249,7 +204,7 @@ impl SpillFile {
             _ => damaged(fault),
         })?;
         let (mut revision, mut last, mut milvus) = (Revision(1), None, RootFinder::default());
-        history(&database, |revised| {
+        read_history(&database, |revised| {
             revision = revised.revision;
             for event in &revised.events {
                 milvus.see(event.key());

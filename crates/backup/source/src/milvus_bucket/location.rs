@@ -1,5 +1,8 @@
 //! Checks by a sample whether Milvus's objects are at the configured location, and searches for them elsewhere.
 
+use eyrie_archive::findings::Remedy;
+use eyrie_archive::wording::quoted;
+use eyrie_archive::{Error, ErrorKind};
 use eyrie_milvus_formats::{ObjectName, ObjectRoot, References};
 use eyrie_milvus_logical::object_roots::ObjectRoots;
 use eyrie_object_storage as storage;
@@ -7,10 +10,7 @@ use eyrie_object_storage::bucket::Bucket;
 use futures::{StreamExt, TryStreamExt};
 use tokio::time::timeout;
 
-use crate::findings::Remedy;
 use crate::limits::{PLACE_CHECK_LIMIT, SAMPLED_OBJECTS, SAMPLED_SHARE_MIN};
-use crate::wording::quoted;
-use crate::{Error, ErrorKind};
 
 /// How many objects of a sample exist at the configured location.
 #[derive(Debug, Clone)]

@@ -1,16 +1,20 @@
 //! Reads the key space at one revision.
 
+use std::collections::BTreeMap;
+
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use eyrie_api::client::{CallError, prefix_end};
 use eyrie_api::mvccpb::KeyValue;
 use eyrie_api::pb::RangeRequest;
+use eyrie_archive::change::Event;
+use eyrie_archive::key_space::KeySpace;
+use eyrie_archive::{Error, ErrorKind, Result};
+use eyrie_basics::UnixMillis;
 use eyrie_state::{LeaseId, Revision};
 
 use super::Source;
-use crate::change::Event;
 use crate::limits::ASK_LIMIT;
-use crate::{Error, ErrorKind, Result};
 
 impl Source {
     /// Visits every live key at `revision`, in key order, with the revision of its last change. Returns `false` if
@@ -38,6 +42,17 @@ impl Source {
     /// The source does not respond, or rejects the request.
     pub async fn pairs_at(&self, revision: Revision, visit: impl FnMut(KeyValue)) -> Result<bool> {
         Ok(self.read_pairs(b"", revision, visit).await?.is_some())
+    }
+
+    /// Reads all keys that the source has now.
+    ///
+    /// # Errors
+    /// The source does not respond, or rejects the request.
+    #[boxed]
+    pub async fn read_key_space(&self) -> Result<KeySpace> {
+        let mut pairs = BTreeMap::new();
+        let revision = self.pairs_now(b"", |kv| drop(pairs.insert(kv.key, kv.value))).await?;
+        Ok(KeySpace { revision, at_ms: UnixMillis::now(), pairs })
     }
 
     /// Visits the keys with a prefix at the latest revision, and returns that.

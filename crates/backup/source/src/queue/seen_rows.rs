@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use eyrie_archive::rows::millis_of;
 use eyrie_catalog::UnixMillis;
 use eyrie_catalog::record::{ChannelMark, UnseenRows};
 use eyrie_milvus_formats::ids::SegmentId;
 use eyrie_milvus_formats::wal::{FlushedRows, Rows};
-
-use crate::rows::millis_of;
 
 /// The inserts that this process has read.
 #[derive(Debug)]

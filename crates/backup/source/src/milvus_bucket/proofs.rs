@@ -5,6 +5,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_catalog::FileHash;
 use eyrie_catalog::index::Proof;
 use eyrie_catalog::receipts::ListedFile;
@@ -16,7 +17,6 @@ use serde::{Deserialize, Serialize};
 
 use super::own_names::RESTORED;
 use crate::limits::RESTORE_RECORD_LEN_MAX;
-use crate::{Error, ErrorKind, Result};
 
 const SUFFIX: &str = ".json.zst";
 

@@ -1,9 +1,9 @@
 //! Errors of requests to the source, with advice on how to resolve them.
 
 use eyrie_api::client::CallError;
+use eyrie_archive::config::unusable_settings;
+use eyrie_archive::{Error, ErrorKind};
 use tonic::{Code, Status};
-
-use crate::{Error, ErrorKind};
 
 /// The cause if no server listens at an endpoint.
 const REFUSED: &str = "connection refused";
@@ -78,11 +78,6 @@ fn classify(doing: &str, endpoints: &str, error: &CallError) -> Error {
             _ => Error::new(ErrorKind::SourceUnusable, cause).context(format!("etcd could not {doing}")),
         },
     }
-}
-
-/// The source can't be used as configured.
-pub(super) fn unusable_settings(cause: impl Into<String>) -> Error {
-    Error::new(ErrorKind::SourceConfig, cause).context("cannot use the source as configured")
 }
 
 #[cfg(test)]
