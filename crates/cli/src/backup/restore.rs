@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use eyrie_agent::recovery::{PendingRefusal, check_store_is_reached_or_lost, find_store_of_bucket, is_own_bucket};
+use eyrie_agent::recovery::check_target;
 use eyrie_archive::config::{Config, QueueConfig};
 use eyrie_archive::{Archive, Error, Result};
 use eyrie_disk::datadir::DataDirFormat;
@@ -11,8 +11,8 @@ use eyrie_restore::collection::{CollectionRequest, RestorePoint, Selection};
 use eyrie_restore::limits::BUMP_REVISION;
 use eyrie_restore::render::Operation;
 use eyrie_restore::whole::{
-    Changes, ClusterTarget, InstanceSelection, Invocation, MemberTarget, MetadataTarget, NamedRelease, ObjectMode,
-    ObjectRoot, ObjectsTarget, OldQueue, OldQueueUse, QueueTarget, Request, Shard,
+    Changes, Clearance, ClusterTarget, InstanceSelection, Invocation, MemberTarget, MetadataTarget, NamedRelease,
+    ObjectMode, ObjectRoot, ObjectsTarget, OldQueue, OldQueueUse, QueueTarget, Request, Shard,
 };
 use eyrie_source::milvus_bucket::MilvusBucket;
 use eyrie_source::queue::apply_queue_switch;
@@ -216,10 +216,10 @@ impl Restore {
             return self.restore_collections(selection).await;
         }
 
-        let (archive, request, refusal) = self.open().await.or_refuse(self.output)?;
-        let confirm = |_: &_| refusal.check();
+        let (archive, request, clearance) = self.open().await.or_refuse(self.output)?;
+        let confirm = |_: &_| Ok(());
         let confirm: Option<whole::Confirm<'_>> = (!self.dry_run).then_some(&confirm);
-        whole::run(&archive, request, confirm, std::future::ready(Ok(())), self.output).await
+        whole::run(&archive, request, clearance, confirm, std::future::ready(Ok(())), self.output).await
     }
 
     async fn restore_collections(&self, selection: Selection) -> Exit {
@@ -240,7 +240,7 @@ impl Restore {
         collection::run(&config, &archive, request, self.dry_run, self.output).await
     }
 
-    async fn open(&self) -> Result<(Archive, Request, PendingRefusal)> {
+    async fn open(&self) -> Result<(Archive, Request, Clearance)> {
         let (mut config, archive) = self.settings.archive_with(&self.moment.identity)?;
         let archive = archive.sharing_catalog();
         if !self.queue.names_configured(&config) {
@@ -254,42 +254,9 @@ impl Restore {
         };
         let request = self.request(&config, &token)?;
 
-        let mut is_in_place = self.is_in_place(&config, &request);
-        if config.milvus.is_none()
-            && (request.metadata.is_some() || may_replace_objects(&request))
-            && let Some(endpoints) = find_store_of_bucket(&archive, &request).await
-        {
-            is_in_place = request.changes.is_some() && request.shard.is_none() || may_replace_objects(&request);
-            if config.source.endpoints.is_empty() {
-                config.source.endpoints = endpoints;
-            }
-        }
-        if !is_in_place {
-            return Ok((archive, request, PendingRefusal::default()));
-        }
-
         let progress = Progress::new("restore", self.output);
-        let refusal =
-            check_store_is_reached_or_lost(&config, &archive, &request, self.dry_run, &progress.reporter()).await?;
-        Ok((archive, request, refusal))
-    }
-
-    /// Whether the restored Milvus would use the bucket or the queue of the archived one, or objects in that bucket may be
-    /// replaced.
-    fn is_in_place(&self, config: &Config, request: &Request) -> bool {
-        let Some(section) = &config.milvus else { return false };
-        let ObjectFlags { to_bucket, to_bucket_config, to_bucket_root, .. } = &self.objects;
-        let is_same_address =
-            |address: &String| BucketUrl::parse(address).is_ok_and(|url| url.overlaps(&section.bucket.url));
-        let has_same_bucket =
-            to_bucket.as_ref().is_none_or(is_same_address) && to_bucket_config.is_none() && to_bucket_root.is_none()
-                || is_own_bucket(section, request);
-
-        let (Some(changes), Some(_), None) = (&request.changes, &request.metadata, request.shard) else {
-            return has_same_bucket && may_replace_objects(request);
-        };
-        let names_same_queue = self.queue.to_queue.is_none() || self.queue.names_configured(config);
-        has_same_bucket || names_same_queue && changes.queue_use != OldQueueUse::Untouched
+        let clearance = check_target(&config, &archive, &request, self.dry_run, &progress.reporter()).await?;
+        Ok((archive, request, clearance))
     }
 
     /// Names all targets that are missing, if these are several. Each has a message of its own.
@@ -395,6 +362,8 @@ impl Restore {
             disable_auth: false,
             invocation: Invocation {
                 borrows_server: self.objects.borrows_server(config),
+                named_bucket: self.objects.to_bucket.as_deref().map(BucketUrl::parse).transpose()?,
+                has_bucket_settings: self.objects.to_bucket_config.is_some() || self.objects.to_bucket_root.is_some(),
                 only_repairs_objects: self.objects.only_repairs(),
                 raises_above_archive: flags.bump_revision.is_none() && is_raised,
                 ..whole::invocation(&self.settings, config, &self.moment.identity, Operation::Restore)
@@ -450,11 +419,6 @@ impl MetadataFlags {
         let format = self.data_dir_format.unwrap_or_default();
         Ok(ClusterTarget { cluster: cluster_ids.cluster, initial_members: cluster_ids.members, write, folder, format })
     }
-}
-
-/// A name can have other bytes at another time, so a replaced object may be one that a running Milvus needs.
-fn may_replace_objects(request: &Request) -> bool {
-    matches!(&request.objects, ObjectMode::Restore(to) if to.into_existing)
 }
 
 fn no_target_bucket() -> Error {

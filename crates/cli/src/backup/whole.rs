@@ -6,7 +6,7 @@ use eyrie_archive::config::Config;
 use eyrie_archive::{Archive, ErrorKind, Result};
 use eyrie_restore::collection::narrow_row_counts;
 use eyrie_restore::render::{Operation, Renderer};
-use eyrie_restore::whole::{Invocation, PreparedRestore, Request, RestorePlan, prepare};
+use eyrie_restore::whole::{Clearance, Invocation, PreparedRestore, Request, RestorePlan, prepare};
 use serde_json::json;
 
 use super::init::{FOR_INIT, KEY_FILE};
@@ -51,11 +51,12 @@ pub(super) fn describe(plan: &RestorePlan) -> String {
 pub(super) async fn run(
     archive: &Archive,
     request: Request,
+    clearance: Clearance,
     confirm: Option<Confirm<'_>>,
     make_room: impl Future<Output = Result<()>>,
     output: Output,
 ) -> Exit {
-    let code = plan_and_run(archive, request, confirm, make_room, output).await;
+    let code = plan_and_run(archive, request, clearance, confirm, make_room, output).await;
     archive.release_holds().await;
     code
 }
@@ -63,13 +64,14 @@ pub(super) async fn run(
 async fn plan_and_run(
     archive: &Archive,
     request: Request,
+    clearance: Clearance,
     confirm: Option<Confirm<'_>>,
     make_room: impl Future<Output = Result<()>>,
     output: Output,
 ) -> Exit {
     let progress = Progress::new("restore", output);
     let shows_plan = request.invocation.shows_plan;
-    let mut prepared = prepare(archive, request, &progress.reporter()).await;
+    let mut prepared = prepare(archive, request, clearance, &progress.reporter()).await;
     if let (Ok(prepared), Output::Text) = (&mut prepared, output) {
         prepared.set_counted_rows(narrow_row_counts(archive, prepared.plan()).await);
     }
@@ -85,12 +87,8 @@ async fn plan_and_run(
         output.print(&json!({"event": "plan", "plan": plan}), &format!("{}\nNothing was written.\n", describe(plan)));
         return Ok(DONE);
     };
-    let last_checks = async {
-        confirm(plan)?;
-        prepared.check_point().await?;
-        prepared.probe_before_deletion().await
-    };
-    last_checks.await.or_refuse(output)?;
+    confirm(plan).or_refuse(output)?;
+    prepared.check_before_writing().await.or_refuse(output)?;
     make_room.await.or_fail(output)?;
 
     let progress = Progress::new("restore", output);

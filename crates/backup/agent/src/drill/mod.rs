@@ -153,7 +153,7 @@ impl Drill<'_> {
     async fn run(&self, report: &mut DrillReport) -> Result<(), AgentError> {
         let data_dir = self.scratch.path().join("store");
         let request = self.restore_request(data_dir.clone());
-        let prepared = whole::prepare(self.archive, request, self.reporter).await?;
+        let prepared = whole::prepare(self.archive, request, whole::Clearance::PrivateTargets, self.reporter).await?;
         let objects = self.begin(&prepared, report).await;
         let prepared = if self.request.objects_to.is_some() { prepared } else { prepared.without_copies() };
         let restored = prepared.run_without_lease(self.reporter).await?;

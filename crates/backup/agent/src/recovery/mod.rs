@@ -3,7 +3,7 @@
 //! ```text
 //! worker    executes one task; `examine` is the first
 //! plain     turns the plan for a Milvus without containers into one restore
-//! signs_of_life  whether a store that cannot be read still exists; `own_bucket` says when a restore must ask that
+//! signs_of_life  whether a store that cannot be read still exists; `target_check` says when a restore must ask that
 //! described the defaults of a restore without containers, from the archive
 //! live      what the store, the bucket, the queue and the archive have now
 //! point     one point in time: its preview, its objects and queue, and each member
@@ -25,7 +25,6 @@ mod first_backup;
 mod live;
 mod needs;
 mod old_topics;
-mod own_bucket;
 mod plain;
 mod point;
 mod replaced;
@@ -33,6 +32,7 @@ mod replay;
 mod secrets;
 mod signs_of_life;
 mod stopped;
+mod target_check;
 mod topics;
 mod verify;
 mod worker;
@@ -41,8 +41,7 @@ pub use self::described::{choose_data_dir, choose_format, read_last_setup};
 pub use self::live::heal_bucket;
 pub use self::needs::list_needed_programs;
 pub use self::old_topics::OldTopics;
-pub use self::own_bucket::{find_store_of_bucket, is_own_bucket};
 pub use self::plain::{NeededRestore, PlainRecovery, complete_config, examine_plain, rehearse_plain};
 pub use self::secrets::check_secrets;
-pub use self::signs_of_life::{PendingRefusal, check_store_is_reached_or_lost};
+pub use self::target_check::check_target;
 pub use self::worker::{MemberTargets, Worker, to_failure};

@@ -19,7 +19,7 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_restore::limits::BUMP_REVISION;
 use eyrie_restore::render::{Operation, Renderer};
 use eyrie_restore::whole::{
-    Changes, ClusterTarget, Invocation, MetadataTarget, ObjectMode, ObjectsTarget, OldQueue, OldQueueUse,
+    Changes, Clearance, ClusterTarget, Invocation, MetadataTarget, ObjectMode, ObjectsTarget, OldQueue, OldQueueUse,
     PreparedRestore, QueueTarget, Request, RestorePlan, RestoreReport, Shard, prepare,
 };
 
@@ -181,7 +181,7 @@ impl RecoveredPoint<'_> {
             let scratch = self.scratch()?;
             let mut request = self.request(&scratch, BucketUse::Ignore, QueueTarget::Configured(queue))?;
             request.changes.iter_mut().for_each(|changes| changes.queue_use = OldQueueUse::Automatic);
-            let prepared = prepare(&self.open_archive()?, request, &self.worker.reporter).await?;
+            let prepared = prepare(&self.open_archive()?, request, Clearance::Recovery, &self.worker.reporter).await?;
             Ok::<_, Error>(prepared.plan().changes.iter().any(|changes| changes.queue_kept))
         };
         planned.await.unwrap_or(false)
@@ -308,7 +308,7 @@ impl RecoveredPoint<'_> {
         if let Some(changes) = &mut request.changes {
             (changes.old_queue, changes.replay_keys) = (None, replay.map(|replay| replay.keys));
         }
-        prepare(&self.open_archive()?, request, &self.worker.reporter).await
+        prepare(&self.open_archive()?, request, Clearance::Recovery, &self.worker.reporter).await
     }
 
     /// A restore that leaves Milvus's queue alone, with its temporary folder.
@@ -318,7 +318,13 @@ impl RecoveredPoint<'_> {
     }
 
     async fn prepare(&self, scratch: &Scratch, bucket_use: BucketUse, queue: QueueTarget) -> Result<PreparedRestore> {
-        prepare(&self.open_archive()?, self.request(scratch, bucket_use, queue)?, &self.worker.reporter).await
+        prepare(
+            &self.open_archive()?,
+            self.request(scratch, bucket_use, queue)?,
+            Clearance::Recovery,
+            &self.worker.reporter,
+        )
+        .await
     }
 
     pub(super) fn open_archive(&self) -> Result<Archive> {

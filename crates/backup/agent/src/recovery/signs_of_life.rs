@@ -12,7 +12,7 @@ use eyrie_deployment::recover::SignsOfLife;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_restore::whole::{MetadataTarget, ObjectMode, OldQueueUse, QueueTarget, Request};
+use eyrie_restore::whole::{Clearance, MetadataTarget, ObjectMode, OldQueueUse, QueueTarget, Request};
 use eyrie_text::{advice, command, command_name};
 use futures::future::join_all;
 use tokio::net::{TcpStream, UnixStream};
@@ -22,44 +22,25 @@ use super::live::{ArchiveState, LiveStore};
 use super::worker::invalid;
 use crate::limits::{RECOVERY_CLOCK_WAIT, RECOVERY_LAST_RECORDS_MS, RECOVERY_POLL, RECOVERY_SILENCE_LIMIT};
 
-/// The refusal of a restore beside a running Milvus, if it waits for the plan. After a mistaken drop, the plan has better
-/// advice than to stop Milvus.
-#[derive(Clone, Copy, Debug, Default)]
-#[must_use]
-pub struct PendingRefusal {
-    is_milvus_running: bool,
-}
-
-impl PendingRefusal {
-    /// Is called when the plan is made, before anything is written.
-    ///
-    /// # Errors
-    /// A running Milvus would share its bucket.
-    pub fn check(self) -> Result<()> {
-        if self.is_milvus_running { Err(refuse_running_milvus()) } else { Ok(()) }
-    }
-}
-
-/// Checks that a restore into Milvus's own bucket or queue does not take an unreachable store for a lost one. The
-/// caller must check the returned refusal after the plan.
+/// Checks that a restore into Milvus's own bucket or queue does not take an unreachable store for a lost one.
 ///
 /// # Errors
 /// The store shows a sign of life, a running Milvus would share its bucket or lose its queue, or the archive cannot be read.
 #[boxed(?Send)]
-pub async fn check_store_is_reached_or_lost(
+pub(super) async fn check_store_is_reached_or_lost(
     config: &Config,
     archive: &Archive,
     request: &Request,
     is_dry_run: bool,
     reporter: &Reporter,
-) -> Result<PendingRefusal> {
+) -> Result<Clearance> {
     let is_rollback = request.point.when != When::Default;
     let replaces_queue = request.changes.as_ref().is_some_and(|changes| changes.queue_use == OldQueueUse::MoveAside);
     let starts_milvus = request.changes.is_some() && request.metadata.is_some() && request.shard.is_none();
-    let mut pending = PendingRefusal::default();
+    let mut clearance = Clearance::Checked;
 
     // the plan has more to say about such an archive
-    let Ok(state) = ArchiveState::read(config).await else { return Ok(pending) };
+    let Ok(state) = ArchiveState::read(config).await else { return Ok(clearance) };
 
     let (listener, failure) = match find_listener(config).await {
         None => (None, Some("no endpoint responds".to_owned())),
@@ -77,10 +58,10 @@ pub async fn check_store_is_reached_or_lost(
                             "Milvus is running, and this restore would use its bucket: stop Milvus before the restore",
                         );
                     }
-                    pending.is_milvus_running = true;
+                    clearance = Clearance::OnlyPlan(refuse_running_milvus());
                 }
                 if is_archived {
-                    return Ok(pending);
+                    return Ok(clearance);
                 }
                 (None, None)
             }
@@ -99,7 +80,7 @@ pub async fn check_store_is_reached_or_lost(
     // A Milvus that is known to run would lose its objects to the restored one.
     warn_or_refuse(signs.check_no_follower(failure.as_deref()), is_dry_run)?;
 
-    let (Some(why), false) = (failure, is_rollback) else { return Ok(pending) };
+    let (Some(why), false) = (failure, is_rollback) else { return Ok(clearance) };
     let is_harmless = is_dry_run || !may_change_existing_data(request);
     warn_or_refuse(
         signs.check_no_listener(&why, "that etcd, then run this command again with --at latest"),
@@ -107,7 +88,7 @@ pub async fn check_store_is_reached_or_lost(
     )?;
     let signs = SignsOfLife { data_dir: find_data_dir(&state, archive).await, ..signs };
     warn_or_refuse(signs.check_no_data(&why), is_harmless)?;
-    Ok(pending)
+    Ok(clearance)
 }
 
 /// Whether a restore may replace objects in Milvus's bucket, or write to its queue.

@@ -15,7 +15,8 @@ use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_object_storage::testing::faults::FaultInjector;
 use eyrie_restore::whole::{
-    Changes, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, OldQueueUse, Request, RestoreReport, prepare,
+    Changes, Clearance, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, OldQueueUse, Request, RestoreReport,
+    prepare,
 };
 use eyrie_source::milvus_bucket::MilvusBucket;
 use eyrie_test_support::{assert_says, says};
@@ -97,7 +98,7 @@ async fn restored(archive: &Bucket, keys: &Identities, timeline: Option<u32>, ro
         changes: Some(Changes::default()),
         ..verbatim(dir)
     };
-    prepare(&open_archive(archive, keys), request, &Reporter::none())
+    prepare(&open_archive(archive, keys), request, Clearance::PrivateTargets, &Reporter::none())
         .await
         .unwrap()
         .run(&Reporter::none())
@@ -174,7 +175,8 @@ async fn restore_to_memory(archive: &Bucket, at: PointInTime) -> (RestoreReport,
         changes: Some(Changes::default()),
         ..verbatim(dir.path())
     };
-    let prepared = prepare(&open_without_keys(archive), request, &Reporter::none()).await.unwrap();
+    let prepared =
+        prepare(&open_without_keys(archive), request, Clearance::PrivateTargets, &Reporter::none()).await.unwrap();
     (prepared.run(&Reporter::none()).await.unwrap(), bucket)
 }
 
@@ -239,7 +241,8 @@ async fn while_a_key_is_of_an_unknown_kind_everything_below_the_root_is_archived
         metadata,
         ..verbatim(dir.path())
     };
-    let prepared = prepare(&open_without_keys(&archive), request, &Reporter::none()).await.unwrap();
+    let prepared =
+        prepare(&open_without_keys(&archive), request, Clearance::PrivateTargets, &Reporter::none()).await.unwrap();
     let done = prepared.run(&Reporter::none()).await.unwrap();
     assert_eq!(done.source_digest, done.restored_digest);
 }
@@ -293,7 +296,9 @@ async fn an_older_milvus_gets_only_what_it_can_read() {
             }),
             ..verbatim(dir.path())
         };
-        prepare(&open_without_keys(&archive), request, &Reporter::none()).await.map_err(|why| why.to_string())
+        prepare(&open_without_keys(&archive), request, Clearance::PrivateTargets, &Reporter::none())
+            .await
+            .map_err(|why| why.to_string())
     };
     let before = PointInTime::Revision(Revision(unreadable));
     let why = prepared(before, "2.6", false).await.unwrap_err();
@@ -344,7 +349,7 @@ async fn a_snapshot_of_milvus_moves_with_all_paths_in_its_files() {
             changes: Some(Changes::default()),
             ..verbatim(dir.path())
         };
-        let done = prepare(&open_without_keys(&archive), request, &Reporter::none())
+        let done = prepare(&open_without_keys(&archive), request, Clearance::PrivateTargets, &Reporter::none())
             .await
             .unwrap()
             .run(&Reporter::none())
@@ -379,7 +384,8 @@ async fn a_recorded_snapshot_of_local_storage_moves_to_a_folder_or_a_bucket() {
             changes: Some(Changes::default()),
             ..verbatim(dir.path())
         };
-        let prepared = prepare(&open_without_keys(&archive), request, &Reporter::none()).await.unwrap();
+        let prepared =
+            prepare(&open_without_keys(&archive), request, Clearance::PrivateTargets, &Reporter::none()).await.unwrap();
         let report = prepared.run(&Reporter::none()).await.unwrap().to_string();
 
         let mut expected = recorded.clone();

@@ -15,7 +15,9 @@ use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_restore::heal::{self, HealReport, HealRequest};
 use eyrie_restore::live::{self, BucketVerdict};
-use eyrie_restore::whole::{Changes, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, prepare};
+use eyrie_restore::whole::{
+    Changes, Clearance, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, prepare,
+};
 use eyrie_source::milvus_bucket::MilvusBucket;
 use eyrie_test_support::assert_says;
 use futures::TryStreamExt;
@@ -141,7 +143,7 @@ impl Local {
         let bucket = Bucket::open(&describe_folder(&target)).unwrap();
         let mut request = self.request_restore(bucket, ObjectRoot::folder(&target.display().to_string()));
         request.invocation.archive = Some(job.config.archive.clone());
-        let prepared = prepare(&job.archive, request, &Reporter::none()).await.unwrap();
+        let prepared = prepare(&job.archive, request, Clearance::PrivateTargets, &Reporter::none()).await.unwrap();
         let settings = prepared.plan().settings.clone().unwrap();
 
         let done = prepared.run(&Reporter::none()).await.unwrap();
@@ -159,7 +161,7 @@ impl Local {
         objects.from = Some(ObjectRoot::folder(&self.path("milvus").display().to_string()));
         objects.into_existing = true;
 
-        let prepared = prepare(&job.archive, request, &Reporter::none()).await.unwrap();
+        let prepared = prepare(&job.archive, request, Clearance::PrivateTargets, &Reporter::none()).await.unwrap();
         prepared.run(&Reporter::none()).await.unwrap().to_string()
     }
 
@@ -222,7 +224,7 @@ async fn a_restore_puts_local_files_where_the_release_looks_for_them() {
         if let ObjectMode::Restore(to) = &mut request.objects {
             to.into_existing = was_migrated;
         }
-        let prepared = prepare(&job.archive, request, &Reporter::none()).await.unwrap();
+        let prepared = prepare(&job.archive, request, Clearance::PrivateTargets, &Reporter::none()).await.unwrap();
         let done = prepared.run(&Reporter::none()).await.unwrap();
 
         let subfolder = if is_nested { target.strip_prefix("/").unwrap() } else { Path::new("") };
@@ -245,7 +247,7 @@ async fn statistics_that_the_release_cannot_load_from_local_storage_are_left_out
         std::fs::create_dir(&target).unwrap();
         let bucket = Bucket::open(&describe_folder(&target)).unwrap();
         let request = local.request_restore(bucket, ObjectRoot::folder(&target.display().to_string()));
-        let prepared = prepare(&job.archive, request, &Reporter::none()).await.unwrap();
+        let prepared = prepare(&job.archive, request, Clearance::PrivateTargets, &Reporter::none()).await.unwrap();
 
         let plan = prepared.plan();
         assert_eq!(plan.changes[0].counts.contains_key(&ChangeReason::Rebuild), is_left_out, "{plan}");
@@ -505,7 +507,8 @@ async fn a_manifest_is_not_restored_below_a_prefix_that_its_path_lacks() {
     let job = local.take_backup().await;
 
     let request = local.request_restore(Bucket::memory().below("second").unwrap(), ObjectRoot::bucket("files"));
-    let why = prepare(&job.archive, request, &Reporter::none()).await.unwrap_err().to_string();
+    let why =
+        prepare(&job.archive, request, Clearance::PrivateTargets, &Reporter::none()).await.unwrap_err().to_string();
 
     assert!(why.contains("--to-bucket-root second/files"), "{why}");
 }
@@ -517,7 +520,8 @@ async fn a_manifest_is_not_restored_to_another_root_with_unchanged_keys() {
     let job = local.take_backup().await;
 
     let request = Request { changes: None, ..local.request_restore(Bucket::memory(), ObjectRoot::bucket("other")) };
-    let why = prepare(&job.archive, request, &Reporter::none()).await.unwrap_err().to_string();
+    let why =
+        prepare(&job.archive, request, Clearance::PrivateTargets, &Reporter::none()).await.unwrap_err().to_string();
 
     assert_says!(why, "release_must_be_named", "--for-milvus");
 }

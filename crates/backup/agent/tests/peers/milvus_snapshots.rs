@@ -6,7 +6,9 @@ use eyrie_milvus_formats::proto::{Binlog, CollectionInfo, CollectionSchema, Fiel
 use eyrie_milvus_formats::{LossImpact, ObjectName, References, Roots};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_restore::whole::{Changes, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, prepare};
+use eyrie_restore::whole::{
+    Changes, Clearance, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, prepare,
+};
 use eyrie_test_support::{assert_says, says};
 use prost::Message;
 
@@ -79,7 +81,8 @@ async fn restore(archive: &Bucket, objects: ObjectMode, partial: bool) -> (Strin
         partial,
         ..verbatim(dir.path())
     };
-    let prepared = prepare(&open_without_keys(archive), request, &Reporter::none()).await.unwrap();
+    let prepared =
+        prepare(&open_without_keys(archive), request, Clearance::PrivateTargets, &Reporter::none()).await.unwrap();
     let report = prepared.run(&Reporter::none()).await.unwrap();
     (report.to_string(), live_pairs(&file))
 }

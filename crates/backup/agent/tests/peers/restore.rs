@@ -18,7 +18,7 @@ use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
-use eyrie_restore::whole::{Changes, Digester, MetadataTarget, ObjectMode, ObjectsTarget, Request, prepare};
+use eyrie_restore::whole::{Changes, Clearance, Digester, MetadataTarget, ObjectMode, ObjectsTarget, Request, prepare};
 use eyrie_test_support::{assert_says, says};
 use futures::{StreamExt, TryStreamExt};
 use tokio::sync::{oneshot, watch};
@@ -119,8 +119,11 @@ async fn a_time_is_the_newest_revision_that_was_received_by_then() {
                 point: RequestedPoint::named(PointInTime::Time(UnixMillis(at_ms)), None),
                 ..metadata_only(dir.path(), "unused")
             };
-            let plan =
-                prepare(&open_archive(&archive, &nobody), request, &Reporter::none()).await.unwrap().plan().clone();
+            let plan = prepare(&open_archive(&archive, &nobody), request, Clearance::PrivateTargets, &Reporter::none())
+                .await
+                .unwrap()
+                .plan()
+                .clone();
             assert_eq!((plan.revision.0, plan.at_ms.0), two[0], "at {at_ms}");
         }
     }
@@ -133,11 +136,11 @@ async fn a_point_is_held_from_its_plan_until_the_command_releases_it() {
     let before = contents(&bucket).await;
     let request = whole(dir.path(), "new", &Bucket::memory());
 
-    prepare(&open_without_keys(&bucket), request.clone(), &Reporter::none()).await.unwrap();
+    prepare(&open_without_keys(&bucket), request.clone(), Clearance::PrivateTargets, &Reporter::none()).await.unwrap();
     assert_eq!(contents(&bucket).await, before, "a dry run holds nothing");
 
     let archive = eyrie_archive::unguarded::holding_at_once(open_without_keys(&bucket));
-    let prepared = prepare(&archive, request, &Reporter::none()).await.unwrap();
+    let prepared = prepare(&archive, request, Clearance::PrivateTargets, &Reporter::none()).await.unwrap();
     assert!(bucket.has_any(&format!("readers/1-{}-", prepared.plan().revision)).await.unwrap());
     prepared.check_point().await.unwrap();
 
@@ -260,7 +263,10 @@ async fn a_restore_killed_before_its_report_can_be_repeated() {
     let note = note_of(&archive, Request { bump_revision: 7, ..refused.clone() }).await;
     std::fs::write(seen.join(".eyrie-restore.json"), note).unwrap();
     // by the plan, before any object is copied
-    let why = prepare(&open_without_keys(&archive), refused, &Reporter::none()).await.unwrap_err().to_string();
+    let why = prepare(&open_without_keys(&archive), refused, Clearance::PrivateTargets, &Reporter::none())
+        .await
+        .unwrap_err()
+        .to_string();
     assert_says!(why, "another_restore_began");
     assert!(!seen.join("c").exists());
 }
@@ -272,7 +278,10 @@ async fn a_store_that_appears_after_the_plan_is_refused_and_stays() {
     // another restore of the same archive gives its store the same IDs
     for (name, cluster) in [("same-ids", 77), ("foreign", 78)] {
         let request = metadata_only(dir.path(), name);
-        let planned = prepare(&open_without_keys(&archive), request.clone(), &Reporter::none()).await.unwrap();
+        let planned =
+            prepare(&open_without_keys(&archive), request.clone(), Clearance::PrivateTargets, &Reporter::none())
+                .await
+                .unwrap();
 
         let Some(MetadataTarget::Members(mut to)) = request.metadata.clone() else { panic!("members") };
         to.cluster = eyrie_state::ClusterId(cluster);
@@ -297,18 +306,27 @@ async fn without_the_key_nothing_is_touched() {
     let keys = |path: &Path| Identities::parse(&std::fs::read_to_string(path).unwrap()).unwrap();
     for wrong in [Identities::default(), keys(&other)] {
         let (target, calls) = FaultInjector::over(&Bucket::memory());
-        let error = prepare(&open_archive(&archive, &wrong), whole(dir.path(), "data", &target), &Reporter::none())
-            .await
-            .unwrap_err();
+        let error = prepare(
+            &open_archive(&archive, &wrong),
+            whole(dir.path(), "data", &target),
+            Clearance::PrivateTargets,
+            &Reporter::none(),
+        )
+        .await
+        .unwrap_err();
         assert_eq!(error.kind, ErrorKind::Storage(storage::ErrorKind::NoMatchingKey), "{error}");
         assert!(calls.log().iter().all(|call| call.action == Action::List), "{:?}", calls.log());
         assert!(!dir.path().join("data").exists());
     }
     let target = Bucket::memory();
-    let prepared =
-        prepare(&open_archive(&archive, &keys(&mine)), whole(dir.path(), "data", &target), &Reporter::none())
-            .await
-            .unwrap();
+    let prepared = prepare(
+        &open_archive(&archive, &keys(&mine)),
+        whole(dir.path(), "data", &target),
+        Clearance::PrivateTargets,
+        &Reporter::none(),
+    )
+    .await
+    .unwrap();
     assert!(prepared.run(&Reporter::none()).await.unwrap().objects_copied >= 3);
 }
 
@@ -325,16 +343,27 @@ async fn objects_sealed_to_a_key_that_is_not_given_are_found_before_anything_is_
     take(&later).await.unwrap();
     let keys = Identities::parse(&std::fs::read_to_string(&second).unwrap()).unwrap();
     let target = Bucket::memory();
-    let error = prepare(&open_archive(&archive, &keys), whole(dir.path(), "data", &target), &Reporter::none())
-        .await
-        .unwrap_err()
-        .to_string();
+    let error = prepare(
+        &open_archive(&archive, &keys),
+        whole(dir.path(), "data", &target),
+        Clearance::PrivateTargets,
+        &Reporter::none(),
+    )
+    .await
+    .unwrap_err()
+    .to_string();
     assert_says!(error, "no_key_matches");
     assert!(contents(&target).await.is_empty() && !dir.path().join("data").exists());
     let both = format!("{}{}", std::fs::read_to_string(&first).unwrap(), std::fs::read_to_string(&second).unwrap());
     let keys = Identities::parse(&both).unwrap();
-    let prepared =
-        prepare(&open_archive(&archive, &keys), whole(dir.path(), "data", &target), &Reporter::none()).await.unwrap();
+    let prepared = prepare(
+        &open_archive(&archive, &keys),
+        whole(dir.path(), "data", &target),
+        Clearance::PrivateTargets,
+        &Reporter::none(),
+    )
+    .await
+    .unwrap();
     prepared.run(&Reporter::none()).await.unwrap();
 }
 
@@ -349,8 +378,14 @@ async fn a_changed_byte_anywhere_is_refused_or_harmless() {
         let (_etcd, archive, _) = milvus_archive(recipients).await;
         let target = Bucket::memory();
         let request = |name: &str, target: &Bucket| whole(dir.path(), &format!("{sealed}-{name}"), target);
-        let prepared =
-            prepare(&open_archive(&archive, &keys), request("whole", &target), &Reporter::none()).await.unwrap();
+        let prepared = prepare(
+            &open_archive(&archive, &keys),
+            request("whole", &target),
+            Clearance::PrivateTargets,
+            &Reporter::none(),
+        )
+        .await
+        .unwrap();
         let used = files_of(prepared.plan());
         prepared.run(&Reporter::none()).await.unwrap();
         let expected = contents(&target).await;
@@ -368,20 +403,29 @@ async fn a_changed_byte_anywhere_is_refused_or_harmless() {
                 let mut asked = request(&name, &target);
                 if file.starts_with("index/") && !sealed {
                     // only encrypted objects have a checksum of their own
-                    let refused =
-                        prepare(&open_archive(&archive, &keys), asked.clone(), &Reporter::none()).await.map(drop);
+                    let refused = prepare(
+                        &open_archive(&archive, &keys),
+                        asked.clone(),
+                        Clearance::PrivateTargets,
+                        &Reporter::none(),
+                    )
+                    .await
+                    .map(drop);
                     assert_says!(refused.unwrap_err(), "objects_are_unverifiable");
                     asked.partial = true;
                 }
-                let outcome = match prepare(&open_archive(&archive, &keys), asked, &Reporter::none()).await {
-                    Ok(prepared) => {
-                        let said =
-                            format!("{:?} {:?}", prepared.plan().notes.to_vec(), prepared.plan().warnings.to_vec());
-                        told = said.contains(file.as_str());
-                        prepared.run(&Reporter::none()).await.map(drop)
-                    }
-                    Err(error) => Err(error),
-                };
+                let outcome =
+                    match prepare(&open_archive(&archive, &keys), asked, Clearance::PrivateTargets, &Reporter::none())
+                        .await
+                    {
+                        Ok(prepared) => {
+                            let said =
+                                format!("{:?} {:?}", prepared.plan().notes.to_vec(), prepared.plan().warnings.to_vec());
+                            told = said.contains(file.as_str());
+                            prepared.run(&Reporter::none()).await.map(drop)
+                        }
+                        Err(error) => Err(error),
+                    };
                 for (key, hash) in contents(&target).await {
                     assert_eq!(expected.get(&key), Some(&hash), "{file} byte {at}: {key}");
                 }
@@ -407,7 +451,10 @@ async fn a_forged_archive_can_not_name_a_place_outside() {
     // all hashes in the manipulated archive match: only the name is wrong
     forge(&archive, "insert_log/", "../../../x/").await;
     let request = whole(dir.path(), "data", &Bucket::at(target.to_str().unwrap()).unwrap());
-    let error = prepare(&open_without_keys(&archive), request, &Reporter::none()).await.unwrap_err().to_string();
+    let error = prepare(&open_without_keys(&archive), request, Clearance::PrivateTargets, &Reporter::none())
+        .await
+        .unwrap_err()
+        .to_string();
     assert_says!(error, "index_is_named");
     assert!(!dir.path().join("x").exists() && !dir.path().join("data").exists() && !target.exists());
 }

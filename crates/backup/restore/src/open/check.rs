@@ -100,7 +100,7 @@ impl Opened {
 
 /// Writes the list of objects into the directory `path`, and also returns its hash.
 async fn compare(archive: &Archive, request: Request, path: &Path) -> Result<(CheckedObjects, EntryTable, Sha256)> {
-    let mut restore = whole::prepare(archive, request, &Reporter::none()).await?;
+    let mut restore = whole::prepare(archive, request, whole::Clearance::PrivateTargets, &Reporter::none()).await?;
     // the keys are served already, so it is too late to have Milvus rebuild an index
     let lacks_indexes = restore.plan().warnings.iter().any(|warning| matches!(warning, Warning::IndexesMissing { .. }));
     let lacks_objects = restore.lacks_objects() || lacks_indexes;

@@ -25,8 +25,7 @@ use async_recursion::async_recursion as boxed;
 use eyrie_api::listener::Listener;
 use eyrie_archive::{Archive, Error, RequestedPoint, Result};
 use eyrie_catalog::{PointInTime, Scope, Sha256, UnixMillis};
-use eyrie_milvus_formats::ObjectRoot;
-use eyrie_milvus_formats::QueueKind;
+use eyrie_milvus_formats::{ObjectRoot, QueueKind};
 use eyrie_milvus_queues::kind_of_type;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::ids;
@@ -132,7 +131,7 @@ impl OpenRequest {
             disable_auth: self.disable_auth,
             invocation: Invocation { checks_objects_later: self.checks_later, ..self.invocation },
         };
-        let restore = whole::prepare(archive, request, reporter).await?;
+        let restore = whole::prepare(archive, request, whole::Clearance::PrivateTargets, reporter).await?;
         Ok(PreparedOpen { restore, changes, rewritten })
     }
 }

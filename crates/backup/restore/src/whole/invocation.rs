@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use eyrie_archive::config::{Config, SourceConfig};
 use eyrie_archive::findings::Warning;
 use eyrie_milvus_queues::QueueConfig;
-use eyrie_object_storage::bucket::BucketConfig;
+use eyrie_object_storage::bucket::{BucketConfig, BucketUrl};
 
 use super::AgentRequest;
 use crate::render::Renderer;
@@ -35,6 +35,10 @@ pub struct Invocation {
     pub has_bucket: bool,
     /// Whether the target bucket has the archive's settings, because it was named without its own.
     pub borrows_server: bool,
+    /// The address that the user has given for the objects.
+    pub named_bucket: Option<BucketUrl>,
+    /// Whether the user has also given settings or a root path for that bucket.
+    pub has_bucket_settings: bool,
     /// The configuration names a store.
     pub has_source: bool,
     /// What the caller has found out. Plan and report begin with these.

@@ -12,6 +12,7 @@
 //! A *target* is where data goes; what is restored is a `RecoveryPoint` of the crate `archive`.
 
 mod agent;
+mod clearance;
 mod execute;
 mod free_space;
 mod invocation;
@@ -34,6 +35,7 @@ mod write_probe;
 pub use eyrie_milvus_formats::{NamedRelease, ObjectRoot};
 
 pub use self::agent::AgentRequest;
+pub use self::clearance::Clearance;
 pub(crate) use self::execute::{copy_object, replace_object};
 pub use self::free_space::FreeSpace;
 pub use self::invocation::Invocation;

@@ -6,7 +6,7 @@ use eyrie_archive::config::Config;
 use eyrie_archive::{Archive, Result};
 use eyrie_catalog::{TimelineId, UnixMillis};
 use eyrie_object_storage::progress::{Event, Reporter};
-use eyrie_restore::whole::RestorePlan;
+use eyrie_restore::whole::{Clearance, RestorePlan};
 use eyrie_source::queue::apply_queue_switch;
 use eyrie_text::command;
 use serde_json::json;
@@ -118,8 +118,15 @@ impl Recover {
             let Some(topics) = &old_topics else { return Ok(()) };
             topics.delete(config, &Progress::new("recover", self.output).reporter()).await
         };
-        let (Ok(code) | Err(code)) =
-            whole::run(archive, request, (!self.dry_run).then_some(&confirm), delete_topics, self.output).await;
+        let (Ok(code) | Err(code)) = whole::run(
+            archive,
+            request,
+            Clearance::Recovery,
+            (!self.dry_run).then_some(&confirm),
+            delete_topics,
+            self.output,
+        )
+        .await;
         Ok(code)
     }
 

@@ -15,7 +15,7 @@ use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
-use eyrie_restore::whole::{Request, RestoreReport, prepare};
+use eyrie_restore::whole::{Clearance, Request, RestoreReport, prepare};
 use eyrie_test_support::{phrase, says};
 use prost::Message;
 
@@ -108,7 +108,10 @@ impl Archived {
     }
 
     async fn restore(&self, archive: &Bucket, request: Request) -> eyrie_archive::Result<RestoreReport> {
-        prepare(&open_archive(archive, &self.keys), request, &Reporter::none()).await?.run(&Reporter::none()).await
+        prepare(&open_archive(archive, &self.keys), request, Clearance::PrivateTargets, &Reporter::none())
+            .await?
+            .run(&Reporter::none())
+            .await
     }
 
     fn shard(&self, dir: &Path, target: &Bucket, shard: &str) -> Request {
@@ -130,8 +133,13 @@ async fn packed_objects_cost_one_read_for_each_pack_and_one_write_each() {
         let ((archive, reads), (target, writes)) =
             (FaultInjector::over(&archived.archive), FaultInjector::over(&Bucket::memory()));
 
-        let prepared =
-            prepare(&open_archive(&archive, &archived.keys), whole(dir.path(), name, &target), &Reporter::none()).await;
+        let prepared = prepare(
+            &open_archive(&archive, &archived.keys),
+            whole(dir.path(), name, &target),
+            Clearance::PrivateTargets,
+            &Reporter::none(),
+        )
+        .await;
         reads.restart_count();
         let done = prepared.unwrap().run(&Reporter::none()).await.unwrap();
         assert_eq!((done.objects_copied, done.objects_verified), (200, 200));
@@ -158,8 +166,13 @@ async fn a_stale_listing_is_no_failure_but_a_lost_write_is() {
             futures::executor::block_on(deleting.delete(&log_name(7))).unwrap();
         }
     });
-    let prepared =
-        prepare(&open_archive(&archived.archive, &archived.keys), whole(dir.path(), "lost", &target), &reporter).await;
+    let prepared = prepare(
+        &open_archive(&archived.archive, &archived.keys),
+        whole(dir.path(), "lost", &target),
+        Clearance::PrivateTargets,
+        &reporter,
+    )
+    .await;
     let error = prepared.unwrap().run(&reporter).await.unwrap_err().to_string();
     assert!(error.contains(&log_name(7)) && !dir.path().join("lost").exists(), "{error}");
 }
@@ -172,6 +185,7 @@ async fn objects_that_move_after_the_plan_are_found_and_a_damaged_one_costs_no_n
     let prepared = prepare(
         &open_archive(&archived.archive, &archived.keys),
         whole(dir.path(), "moved", &target),
+        Clearance::PrivateTargets,
         &Reporter::none(),
     )
     .await;

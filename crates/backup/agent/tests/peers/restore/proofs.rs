@@ -10,7 +10,7 @@ use eyrie_milvus_formats::proto::{Binlog, FieldBinlog, SegmentInfo};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
-use eyrie_restore::whole::{ObjectMode, ObjectsTarget, Request, prepare};
+use eyrie_restore::whole::{Clearance, ObjectMode, ObjectsTarget, Request, prepare};
 use eyrie_test_support::assert_says;
 use prost::Message;
 
@@ -119,7 +119,8 @@ async fn one_request_confirms_a_restored_object_and_gives_its_proof() {
         let archived = Archived::of([logs(1, 2 << 20), logs(1, 1000)].concat(), key_folder).await;
         let opened = open_archive(&archived.archive, &archived.keys);
         let (target, calls) = FaultInjector::over(&Bucket::memory());
-        let prepared = prepare(&opened, whole(dir.path(), name, &target), &reporter).await.unwrap();
+        let prepared =
+            prepare(&opened, whole(dir.path(), name, &target), Clearance::PrivateTargets, &reporter).await.unwrap();
 
         calls.restart_count();
         prepared.run(&reporter).await.unwrap();
@@ -136,14 +137,18 @@ async fn a_killed_restore_moves_nothing_again_that_it_has_written() {
         let (opened, reporter) = (open_without_keys(&archive), Reporter::none());
 
         // a first restore shows which call reads the object at 80 %
-        let prepared = prepare(&opened, whole(dir.path(), "counted", &Bucket::memory()), &reporter).await.unwrap();
+        let prepared =
+            prepare(&opened, whole(dir.path(), "counted", &Bucket::memory()), Clearance::PrivateTargets, &reporter)
+                .await
+                .unwrap();
         reads.restart_count();
         prepared.run(&reporter).await.unwrap();
         let of_objects = (1..).zip(reads.log()).filter(|(_, call)| call.key.starts_with(names::OBJECTS));
         let stop_at: usize = of_objects.map(|(number, _)| number).nth(count * 4 / 5).unwrap();
 
         let (target, calls) = FaultInjector::over(&Bucket::memory());
-        let prepared = prepare(&opened, whole(dir.path(), "killed", &target), &reporter).await.unwrap();
+        let prepared =
+            prepare(&opened, whole(dir.path(), "killed", &target), Clearance::PrivateTargets, &reporter).await.unwrap();
         reads.restart_count();
         (stop_at..stop_at + 1000).for_each(|number| reads.at(number, Fault::Silence));
         tokio::time::pause();

@@ -9,7 +9,8 @@ use eyrie_catalog::{Archived, Catalog};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_restore::whole::{
-    Changes, InstanceSelection, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, RestorePlan, prepare,
+    Changes, Clearance, InstanceSelection, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, RestorePlan,
+    prepare,
 };
 use eyrie_source::milvus_bucket::MilvusBucket;
 use eyrie_test_support::{assert_says, phrase, says};
@@ -68,7 +69,8 @@ fn into_new_bucket() -> ObjectMode {
 async fn restored(archive: &Bucket, dir: &Path, request: Request) -> (BTreeSet<String>, RestorePlan) {
     let Some(MetadataTarget::Snapshot(file)) = request.metadata.clone() else { panic!("a snapshot") };
     assert!(file.starts_with(dir));
-    let prepared = prepare(&open_without_keys(archive), request, &Reporter::none()).await.unwrap();
+    let prepared =
+        prepare(&open_without_keys(archive), request, Clearance::PrivateTargets, &Reporter::none()).await.unwrap();
     let plan = prepared.plan().clone();
     prepared.run(&Reporter::none()).await.unwrap();
     let first = |key: String| key.split('/').next().unwrap().to_owned();
@@ -291,7 +293,10 @@ async fn a_restore_finds_the_objects_whatever_root_path_the_settings_name() {
     // a check of the bucket reports the wrong setting instead of missing objects
     let to = ObjectsTarget { bucket, at: wrong.clone(), from: wrong, into_existing: false };
     let request = to_snapshot(dir.path(), "checked", ObjectMode::Check(to), Some(InstanceSelection::Archived));
-    let said = prepare(&open_without_keys(&archive), request, &Reporter::none()).await.unwrap_err().to_string();
+    let said = prepare(&open_without_keys(&archive), request, Clearance::PrivateTargets, &Reporter::none())
+        .await
+        .unwrap_err()
+        .to_string();
     assert_says!(said, "objects_are_elsewhere", "production");
     assert!(said.contains("milvus.root-path"), "{said}");
 }

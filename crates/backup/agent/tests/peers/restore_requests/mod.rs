@@ -9,8 +9,8 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_restore::whole::{
-    Changes, ClusterTarget, MemberTarget, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, RestorePlan,
-    RestoreReport, prepare,
+    Changes, Clearance, ClusterTarget, MemberTarget, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request,
+    RestorePlan, RestoreReport, prepare,
 };
 use eyrie_state::{ClusterId, Member, MemberId};
 use futures::TryStreamExt;
@@ -73,7 +73,10 @@ pub(crate) fn whole(dir: &Path, name: &str, bucket: &Bucket) -> Request {
 }
 
 pub(crate) async fn restore(archive: &Bucket, request: Request) -> eyrie_archive::Result<RestoreReport> {
-    prepare(&open_without_keys(archive), request, &Reporter::none()).await?.run(&Reporter::none()).await
+    prepare(&open_without_keys(archive), request, Clearance::PrivateTargets, &Reporter::none())
+        .await?
+        .run(&Reporter::none())
+        .await
 }
 
 /// All objects of a bucket with their hashes.
@@ -115,6 +118,7 @@ pub(crate) async fn note_of(archive: &Bucket, request: Request) -> Vec<u8> {
     let prepared = prepare(
         &open_without_keys(archive),
         Request { metadata: Some(MetadataTarget::Members(to)), ..request },
+        Clearance::PrivateTargets,
         &Reporter::none(),
     )
     .await;

@@ -70,6 +70,7 @@ impl PreparedRestore {
     }
 
     async fn execute(mut self, unnamed: Option<File>, reporter: &Reporter) -> Result<RestoreReport> {
+        self.clearance.check_writing()?;
         let owners = Owners::of(&self.request, &self.plan);
         self.plan.warnings.extend(owners.prepare());
 

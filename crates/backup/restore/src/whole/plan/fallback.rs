@@ -11,6 +11,7 @@ use eyrie_object_storage::progress::Reporter;
 use super::prepare::{PreparedRestore, plan_once};
 use super::replica_plan::ReplicaPlan;
 use crate::render::Operation;
+use crate::whole::Clearance;
 use crate::whole::request::Request;
 
 /// How long a restore from an archive without known damage waits for the catalogs of the replicas.
@@ -19,6 +20,7 @@ const REPLICAS_LIMIT: Duration = Duration::from_secs(5);
 /// A request that is being planned.
 pub(super) struct Attempt<'a> {
     pub(super) request: &'a Request,
+    pub(super) clearance: &'a Clearance,
     pub(super) reporter: &'a Reporter,
     pub(super) began: Instant,
 }

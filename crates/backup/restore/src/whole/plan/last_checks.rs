@@ -15,6 +15,17 @@ use crate::whole::targets::MetadataTarget;
 use crate::whole::{FreeSpace, OldQueueUse, probe_bucket};
 
 impl PreparedRestore {
+    /// The checks between the user's confirmation and the first change.
+    ///
+    /// # Errors
+    /// A running Milvus uses the targets, retention has deleted the point, or the bucket refuses writes.
+    #[boxed(?Send)]
+    pub async fn check_before_writing(&self) -> Result<()> {
+        self.clearance.check_writing()?;
+        self.check_point().await?;
+        self.probe_before_deletion().await
+    }
+
     /// Checks that the archive still has the point in time. Call it after a question: not every archive can hold a point.
     ///
     /// # Errors

@@ -153,6 +153,7 @@ impl<'p> Planner<'p> {
         let mut prepared = PreparedRestore {
             archive: archive.clone(),
             request: request.clone(),
+            clearance: attempt.clearance.clone(),
             plan,
             keys,
             buckets,

@@ -15,25 +15,27 @@ use eyrie_milvus_queues::Queue;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
 
-use super::fallback::Attempt;
-use super::metadata::{self, Metadata};
-use super::object_choice::ChosenObjects;
-use super::planner::Planner;
-use super::point::{self, Decision};
-use super::{ObjectAction, RestorePlan, private_keys};
 use crate::render::{Findings, Operation};
+use crate::whole::Clearance;
 use crate::whole::live_keys::LiveKeys;
 use crate::whole::next_steps::StepContext;
 use crate::whole::request::Request;
 use crate::whole::rows::{OldQueueUse, PreparedRows, QueueTarget, ReplayKeys, step_back};
 use crate::whole::settings::{Places, RestoredSettings};
 use crate::whole::system_buckets::SystemBuckets;
+use super::fallback::Attempt;
+use super::metadata::{self, Metadata};
+use super::object_choice::ChosenObjects;
+use super::planner::Planner;
+use super::point::{self, Decision};
+use super::{ObjectAction, RestorePlan, private_keys};
 
 /// A validated restore. Nothing is written yet, except the lease of its point.
 #[derive(Debug)]
 pub struct PreparedRestore {
     pub(crate) archive: HeldFiles,
     pub(in crate::whole) request: Request,
+    pub(in crate::whole) clearance: Clearance,
     pub(in crate::whole) plan: RestorePlan,
     pub(in crate::whole) keys: LiveKeys,
     pub(in crate::whole) buckets: SystemBuckets,
@@ -153,12 +155,12 @@ impl PreparedRestore {
 /// # Errors
 /// What is missing, conflicting or wrong, and how to correct the request.
 #[boxed(?Send)]
-pub async fn prepare(archive: &Archive, request: Request, reporter: &Reporter) -> Result<PreparedRestore> {
+pub async fn prepare(archive: &Archive, request: Request, clearance: Clearance, reporter: &Reporter) -> Result<PreparedRestore> {
     let renderer = request.invocation.renderer.clone();
-    plan_request(archive, request, reporter).await.map_err(|error| renderer.complete(error))
+    plan_request(archive, request, &clearance, reporter).await.map_err(|error| renderer.complete(error))
 }
 
-async fn plan_request(archive: &Archive, mut request: Request, reporter: &Reporter) -> Result<PreparedRestore> {
+async fn plan_request(archive: &Archive, mut request: Request, clearance: &Clearance, reporter: &Reporter) -> Result<PreparedRestore> {
     let began = Instant::now();
     if request.shard.is_some() {
         restrict_to_shard(&mut request)?;
@@ -179,7 +181,7 @@ async fn plan_request(archive: &Archive, mut request: Request, reporter: &Report
     }
     request.invocation.warnings.splice(..0, moved);
 
-    let attempt = Attempt { request: &request, reporter, began };
+    let attempt = Attempt { request: &request, clearance, reporter, began };
     let prepared = attempt.plan_in_any_copy(archive, reading).await?;
     if let Some(to) = &request.metadata {
         to.has_marker(&prepared.plan)?;

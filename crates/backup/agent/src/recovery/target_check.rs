@@ -1,0 +1,90 @@
+//! Decides whether a restore must look for a running Milvus: it must if its target is that Milvus's bucket or queue, however
+//! the user has named them.
+
+use async_recursion::async_recursion as boxed;
+use eyrie_archive::config::{Config, MilvusSection};
+use eyrie_archive::setup::normalize_endpoint;
+use eyrie_archive::{Archive, Result};
+use eyrie_catalog::UnixMillis;
+use eyrie_object_storage::bucket::BucketUrl;
+use eyrie_object_storage::progress::Reporter;
+use eyrie_restore::whole::{Clearance, Invocation, ObjectMode, OldQueueUse, QueueTarget, Request};
+
+use super::signs_of_life::check_store_is_reached_or_lost;
+
+/// Checks the targets that a user has named. A dry run gets warnings instead of most errors.
+///
+/// # Errors
+/// The restore would harm a Milvus that is running, or that may only be unreachable.
+#[boxed(?Send)]
+pub async fn check_target(
+    config: &Config,
+    archive: &Archive,
+    request: &Request,
+    is_dry_run: bool,
+    reporter: &Reporter,
+) -> Result<Clearance> {
+    let mut config = config.clone();
+    let is_in_place = match &config.milvus {
+        Some(section) => is_in_place(section, request),
+        None if request.metadata.is_none() && !may_replace_objects(request) => false,
+        None => {
+            let Some(endpoints) = find_store_of_bucket(archive, request).await else { return Ok(Clearance::Checked) };
+            if config.source.endpoints.is_empty() {
+                config.source.endpoints = endpoints;
+            }
+            request.changes.is_some() && request.shard.is_none() || may_replace_objects(request)
+        }
+    };
+    if !is_in_place {
+        return Ok(Clearance::Checked);
+    }
+    check_store_is_reached_or_lost(&config, archive, request, is_dry_run, reporter).await
+}
+
+/// Whether the restored Milvus would use the bucket or the queue of the archived one, or objects in that bucket may be
+/// replaced.
+fn is_in_place(section: &MilvusSection, request: &Request) -> bool {
+    let Invocation { named_bucket, has_bucket_settings, .. } = &request.invocation;
+    let has_same_address = named_bucket.as_ref().is_none_or(|url| url.overlaps(&section.bucket.url));
+    let has_same_bucket = has_same_address && !has_bucket_settings || is_own_bucket(section, request);
+
+    let (Some(changes), Some(_), None) = (&request.changes, &request.metadata, request.shard) else {
+        return has_same_bucket && may_replace_objects(request);
+    };
+    let has_same_queue = match &changes.queue {
+        QueueTarget::Named(named) => section.queue.as_ref().is_some_and(|own| own.to_string() == named.to_string()),
+        _ => true,
+    };
+    has_same_bucket || has_same_queue && changes.queue_use != OldQueueUse::Untouched
+}
+
+/// A name can have other bytes at another time, so a replaced object may be one that a running Milvus needs.
+fn may_replace_objects(request: &Request) -> bool {
+    matches!(&request.objects, ObjectMode::Restore(to) if to.into_existing)
+}
+
+/// Whether the objects go to where this Milvus has its own.
+fn is_own_bucket(section: &MilvusSection, request: &Request) -> bool {
+    let Some(to) = request.objects.to() else { return false };
+    // From another machine, the same server may have another address. A new bucket has no objects.
+    let is_used = to.into_existing || matches!(request.objects, ObjectMode::Check(_));
+
+    let server = normalize_endpoint(&to.bucket.server());
+    BucketUrl::parse(&to.bucket.to_string()).is_ok_and(|url| url.overlaps(&section.bucket.url))
+        && section.bucket.endpoint.as_deref().is_none_or(|own| is_used || normalize_endpoint(own) == server)
+        && to.at.as_ref().is_none_or(|at| at.prefix() == section.objects_at().prefix())
+}
+
+/// For a restore without a configuration: the endpoints of the archived store, if the target is the bucket of its Milvus.
+#[boxed(?Send)]
+async fn find_store_of_bucket(archive: &Archive, request: &Request) -> Option<Vec<String>> {
+    // on a spare machine, the same path is another folder
+    if request.objects.to()?.bucket.server().is_empty() {
+        return None;
+    }
+    let catalog = archive.read_recent_catalog().await.ok()?.catalog;
+    let setup = archive.read_setup(&catalog, catalog.current().id, UnixMillis(i64::MAX)).await.ok()??;
+    let Config { source, milvus, .. } = setup.config().ok()?;
+    is_own_bucket(&milvus?, request).then_some(source.endpoints)
+}
