@@ -60,6 +60,11 @@ impl Request {
         matches!(self.operation(), Operation::Restore | Operation::Recover)
     }
 
+    /// The directories or files that get the metadata.
+    pub(super) fn list_metadata_targets(&self) -> Vec<String> {
+        self.metadata.as_ref().map(MetadataTarget::names).unwrap_or_default()
+    }
+
     pub(super) fn restores_objects(&self) -> bool {
         matches!(self.objects, ObjectMode::Restore(_))
     }

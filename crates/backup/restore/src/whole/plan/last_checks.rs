@@ -57,7 +57,7 @@ impl PreparedRestore {
     /// # Errors
     /// The bucket refuses.
     #[boxed(?Send)]
-    pub async fn probe_before_deletion(&self) -> Result<()> {
+    async fn probe_before_deletion(&self) -> Result<()> {
         let deletes_topics =
             self.request.changes.as_ref().is_some_and(|changes| changes.queue_use == OldQueueUse::Delete);
         match (&self.objects.target, &self.plan.objects) {

@@ -9,50 +9,53 @@ use eyrie_archive::key_space::invalid_database;
 use eyrie_catalog::catalog::Full;
 use eyrie_catalog::{Catalog, PointInTime, Timeline, UnixMillis};
 
-use super::planner::Planner;
+use super::inputs::PlanInputs;
+use super::notes::Remarks;
 use crate::whole::system_buckets::SystemBuckets;
 use crate::whole::users::Users;
 
 /// A running backup takes a full snapshot within this many milliseconds of a change of users.
 const USERS_ARCHIVED_WITHIN_MS: u64 = 60_000;
 
-impl Planner<'_> {
-    /// Restricts the users in `buckets` if they may have been changed near the point in time.
-    pub(super) async fn restrict_users(&mut self, buckets: &mut SystemBuckets) {
-        let Self { request, catalog, point, .. } = *self;
-        if request.metadata.is_none() || request.disable_auth {
-            return;
-        }
-        let at = match request.point.at() {
-            PointInTime::Time(at) => at,
-            PointInTime::Latest | PointInTime::Revision(_) | PointInTime::Held(_) => self.at_ms,
-        };
-        let Some(other) = other_snapshot(catalog, self.timeline(), request.point.at(), &point.full, at) else { return };
-        let (revision, at_ms) = (other.taken.revision, other.taken.taken_at_ms);
+/// Restricts the users in `buckets` if they may have been changed near the point in time.
+pub(super) async fn restrict_users(inputs: &PlanInputs<'_>, buckets: &mut SystemBuckets) -> Remarks {
+    let mut remarks = Remarks::default();
+    let PlanInputs { request, catalog, point, .. } = *inputs;
+    if request.metadata.is_none() || request.disable_auth {
+        return remarks;
+    }
+    let at = match request.point.at() {
+        PointInTime::Time(at) => at,
+        PointInTime::Latest | PointInTime::Revision(_) | PointInTime::Held(_) => inputs.at_ms,
+    };
+    let Some(other) = other_snapshot(catalog, inputs.timeline(), request.point.at(), &point.full, at) else {
+        return remarks;
+    };
+    let (revision, at_ms) = (other.taken.revision, other.taken.taken_at_ms);
 
-        let own = buckets.users();
-        let others = match self.read_users(other).await {
-            Ok(others) => others,
-            Err(error) => return self.warnings.push(Warning::UsersUnknown { revision, at_ms, error }),
-        };
-        if own.is_equivalent(&others) || !(own.is_enabled() || others.is_enabled()) {
-            return;
-        }
-
-        let is_newer = other.seq > point.full.seq;
-        buckets.set_users(if is_newer { Users::stricter(own, others) } else { Users::stricter(others, own) });
-        self.notes.push(format!(
-            "etcd's users, roles or authentication changed near this point in time. The restored etcd grants only \
-             the access that the full snapshot of revision {revision} ({at_ms}) also grants, and uses the newer \
-             passwords"
-        ));
+    let own = buckets.users();
+    let others = match read_users(inputs, other).await {
+        Ok(others) => others,
+        Err(error) => return Remarks { warnings: vec![Warning::UsersUnknown { revision, at_ms, error }], ..remarks },
+    };
+    if own.is_equivalent(&others) || !(own.is_enabled() || others.is_enabled()) {
+        return remarks;
     }
 
-    async fn read_users(&self, full: &Full) -> Result<Users> {
-        let file = self.archive.read_unchecked_snapshot(&full.taken, &self.request.scratch).await?;
-        let buckets = SystemBuckets::of(&file).map_err(|fault| invalid_database(&full.taken.stored.path, &fault))?;
-        Ok(buckets.users())
-    }
+    let is_newer = other.seq > point.full.seq;
+    buckets.set_users(if is_newer { Users::stricter(own, others) } else { Users::stricter(others, own) });
+    remarks.notes.push(format!(
+        "etcd's users, roles or authentication changed near this point in time. The restored etcd grants only \
+         the access that the full snapshot of revision {revision} ({at_ms}) also grants, and uses the newer \
+         passwords"
+    ));
+    remarks
+}
+
+async fn read_users(inputs: &PlanInputs<'_>, full: &Full) -> Result<Users> {
+    let file = inputs.archive.read_unchecked_snapshot(&full.taken, &inputs.request.scratch).await?;
+    let buckets = SystemBuckets::of(&file).map_err(|fault| invalid_database(&full.taken.stored.path, &fault))?;
+    Ok(buckets.users())
 }
 
 /// The snapshot on the other side of the time `at`, if its users may have been in force then.

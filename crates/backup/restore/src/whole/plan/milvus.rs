@@ -21,15 +21,17 @@ use eyrie_source::milvus_bucket::elsewhere::expected_path;
 use serde::{Deserialize, Serialize};
 
 use super::copies::ArchivedObjects;
+use super::inputs::PlanInputs;
 use super::instances::is_without_objects;
 use super::milvus_snapshots::MilvusSnapshots;
-use super::planner::{Planner, Selection};
+use super::receipt::plan_receipt;
 use super::revisions;
 use super::rows::PlannedReplay;
+use super::selection::Selection;
 use crate::whole::live_keys::{Edit, LiveKeys, collisions};
 use crate::whole::object_findings::{Owner, Owners};
 use crate::whole::request::{Changes, Request};
-use crate::whole::rows::ReplayKeys;
+use crate::whole::rows::{QueueSurvey, ReplayKeys};
 
 /// A Milvus instance in the keys.
 #[derive(Debug)]
@@ -218,68 +220,66 @@ pub(super) fn keys_to_remove(
     found.iter().map(of_instance).map(Option::unwrap_or_default).collect()
 }
 
-impl Planner<'_> {
-    /// Changes the keys, if requested, so that each instance starts at its new root with its new message queue.
-    pub(super) fn change_keys(
-        &self,
-        keys: LiveKeys,
-        selection: &mut Selection,
-        planned: &PlannedReplay,
-    ) -> Result<(LiveKeys, Vec<TransformReport>)> {
-        let Some(changes) = self.request.key_changes() else { return keys.check_pairs().map(|()| (keys, Vec::new())) };
-        let Selection { found, removals, objects, .. } = selection;
-        let moves = if changes.to_root.is_some() { Some(to_move(found)?) } else { None };
-        let object_roots = objects.target.as_ref().map(|target| (target.from.clone(), target.at.clone()));
-        let mut keys_to_remove = std::mem::take(&mut objects.keys_to_remove).into_iter();
+/// Changes the keys, if requested, so that each instance starts at its new root with its new message queue.
+pub(super) fn change_keys(
+    inputs: &PlanInputs<'_>,
+    queue: &QueueSurvey,
+    keys: LiveKeys,
+    selection: &mut Selection,
+    planned: &PlannedReplay,
+) -> Result<(LiveKeys, Vec<TransformReport>)> {
+    let Some(changes) = inputs.request.key_changes() else { return keys.check_pairs().map(|()| (keys, Vec::new())) };
+    let Selection { found, removals, objects, .. } = selection;
+    let moves = if changes.to_root.is_some() { Some(to_move(found)?) } else { None };
+    let object_roots = objects.target.as_ref().map(|target| (target.from.clone(), target.at.clone()));
+    let mut keys_to_remove = std::mem::take(&mut objects.keys_to_remove).into_iter();
 
-        let mut edits: BTreeMap<Bytes, Edit> = removals.drain(..).map(|edit| (edit.key.clone(), edit)).collect();
-        let mut reports = Vec::new();
-        for (at, one) in found.iter().enumerate() {
-            let roots = &one.layout.roots;
-            let replay = planned.keys.as_ref().filter(|replay| replay.root == roots.root);
-            let to_root =
-                changes.to_root.as_deref().map(clean_root).filter(|to| moves == Some(at) && *to != roots.root);
-            let new_roots = to_root.as_ref().map_or_else(|| roots.clone(), |to| roots.moved_to(to));
-            let options = Options {
-                to_root,
-                objects: object_roots.clone().filter(|(from, to)| one.references.is_some() && from != to),
-                queue: match replay {
-                    Some(replay) => replay.rebuilt.map_or(Queue::Kept, Queue::Lost),
-                    None if self.keeps_queue() => Queue::Kept,
-                    None => Queue::Lost(changes.empty_queue(one.catalog.queue())),
-                },
-                strip: keys_to_remove.next().unwrap_or_default(),
-                snapshots: one.snapshots.left_out.clone(),
-                downgrade: changes.is_downgrade(&one.layout),
-                beside_source: changes.beside_source,
-                one_node: changes.one_node,
-                used_log_id: revisions::used_log_id(self.catalog).max(replay.map_or(0, |replay| replay.last_log_id)),
-                replayed: replay.map(|replay| replay.replayed.clone()).unwrap_or_default(),
-                superseded: replay.map(|replay| replay.superseded.clone()).unwrap_or_default(),
-                removed: replay.map(|replay| replay.removed.clone()).unwrap_or_default(),
-                committed: replay.map(|replay| replay.committed.clone()).unwrap_or_default(),
-            };
-            let mut report = transform_keys(&keys, one, options, &mut edits)?;
-            if let (Some(rows), Some(_)) = (&planned.rows, replay) {
-                report.lost.retain(|window| rows.archived.unread.contains(&window.collection_id));
-            }
-            reports.push(report);
-            let of_replay = replay.into_iter().flat_map(|replay| replay.edits(roots, &new_roots));
-            edits.extend(of_replay.map(|edit| (edit.key.clone(), edit)));
+    let mut edits: BTreeMap<Bytes, Edit> = removals.drain(..).map(|edit| (edit.key.clone(), edit)).collect();
+    let mut reports = Vec::new();
+    for (at, one) in found.iter().enumerate() {
+        let roots = &one.layout.roots;
+        let replay = planned.keys.as_ref().filter(|replay| replay.root == roots.root);
+        let to_root = changes.to_root.as_deref().map(clean_root).filter(|to| moves == Some(at) && *to != roots.root);
+        let new_roots = to_root.as_ref().map_or_else(|| roots.clone(), |to| roots.moved_to(to));
+        let options = Options {
+            to_root,
+            objects: object_roots.clone().filter(|(from, to)| one.references.is_some() && from != to),
+            queue: match replay {
+                Some(replay) => replay.rebuilt.map_or(Queue::Kept, Queue::Lost),
+                None if queue.is_kept() => Queue::Kept,
+                None => Queue::Lost(changes.empty_queue(one.catalog.queue())),
+            },
+            strip: keys_to_remove.next().unwrap_or_default(),
+            snapshots: one.snapshots.left_out.clone(),
+            downgrade: changes.is_downgrade(&one.layout),
+            beside_source: changes.beside_source,
+            one_node: changes.one_node,
+            used_log_id: revisions::used_log_id(inputs.catalog).max(replay.map_or(0, |replay| replay.last_log_id)),
+            replayed: replay.map(|replay| replay.replayed.clone()).unwrap_or_default(),
+            superseded: replay.map(|replay| replay.superseded.clone()).unwrap_or_default(),
+            removed: replay.map(|replay| replay.removed.clone()).unwrap_or_default(),
+            committed: replay.map(|replay| replay.committed.clone()).unwrap_or_default(),
+        };
+        let mut report = transform_keys(&keys, one, options, &mut edits)?;
+        if let (Some(rows), Some(_)) = (&planned.rows, replay) {
+            report.lost.retain(|window| rows.archived.unread.contains(&window.collection_id));
         }
-
-        let mut edits: Vec<Edit> = edits.into_values().collect();
-        if let Some(taken) = collisions(&keys, &edits)?.first() {
-            let cause = format!("the new root path is in use: key {} already exists", taken.escape_ascii());
-            return Err(Error::new(ErrorKind::Request, cause).advise("choose another --to-root-path"));
-        }
-        // a store without a Milvus gets exactly the archived keys
-        if !found.is_empty() {
-            edits.extend(self.plan_receipt(&keys, planned.keys.as_ref())?);
-        }
-        keys.check_pairs()?;
-        Ok((keys.edit(edits)?, reports))
+        reports.push(report);
+        let of_replay = replay.into_iter().flat_map(|replay| replay.edits(roots, &new_roots));
+        edits.extend(of_replay.map(|edit| (edit.key.clone(), edit)));
     }
+
+    let mut edits: Vec<Edit> = edits.into_values().collect();
+    if let Some(taken) = collisions(&keys, &edits)?.first() {
+        let cause = format!("the new root path is in use: key {} already exists", taken.escape_ascii());
+        return Err(Error::new(ErrorKind::Request, cause).advise("choose another --to-root-path"));
+    }
+    // a store without a Milvus gets exactly the archived keys
+    if !found.is_empty() {
+        edits.extend(plan_receipt(inputs, &keys, planned.keys.as_ref())?);
+    }
+    keys.check_pairs()?;
+    Ok((keys.edit(edits)?, reports))
 }
 
 /// Adds the edits of one instance, by the keys that they change.

@@ -13,6 +13,7 @@ mod documents;
 mod downgrade;
 mod fallback;
 mod gap;
+mod inputs;
 mod instances;
 mod last_checks;
 mod login;
@@ -35,6 +36,7 @@ mod revisions;
 mod rows;
 mod rpo;
 mod sameness;
+mod selection;
 mod statistics;
 mod unchecked;
 

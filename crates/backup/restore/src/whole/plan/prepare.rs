@@ -15,6 +15,16 @@ use eyrie_milvus_queues::Queue;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
 
+use super::fallback::Attempt;
+use super::inputs::PlanInputs;
+use super::metadata::{self, Metadata};
+use super::notes::Remarks;
+use super::object_choice::ChosenObjects;
+use super::open_tasks::take_back_open_tasks;
+use super::planner::make_plan;
+use super::point::{self, Decision};
+use super::rows::{SurveyedQueue, consistent_revision, survey_queue};
+use super::{ObjectAction, RestorePlan, private_keys};
 use crate::render::{Findings, Operation};
 use crate::whole::Clearance;
 use crate::whole::live_keys::LiveKeys;
@@ -23,12 +33,6 @@ use crate::whole::request::Request;
 use crate::whole::rows::{OldQueueUse, PreparedRows, QueueTarget, ReplayKeys, step_back};
 use crate::whole::settings::{Places, RestoredSettings};
 use crate::whole::system_buckets::SystemBuckets;
-use super::fallback::Attempt;
-use super::metadata::{self, Metadata};
-use super::object_choice::ChosenObjects;
-use super::planner::Planner;
-use super::point::{self, Decision};
-use super::{ObjectAction, RestorePlan, private_keys};
 
 /// A validated restore. Nothing is written yet, except the lease of its point.
 #[derive(Debug)]
@@ -155,12 +159,22 @@ impl PreparedRestore {
 /// # Errors
 /// What is missing, conflicting or wrong, and how to correct the request.
 #[boxed(?Send)]
-pub async fn prepare(archive: &Archive, request: Request, clearance: Clearance, reporter: &Reporter) -> Result<PreparedRestore> {
+pub async fn prepare(
+    archive: &Archive,
+    request: Request,
+    clearance: Clearance,
+    reporter: &Reporter,
+) -> Result<PreparedRestore> {
     let renderer = request.invocation.renderer.clone();
     plan_request(archive, request, &clearance, reporter).await.map_err(|error| renderer.complete(error))
 }
 
-async fn plan_request(archive: &Archive, mut request: Request, clearance: &Clearance, reporter: &Reporter) -> Result<PreparedRestore> {
+async fn plan_request(
+    archive: &Archive,
+    mut request: Request,
+    clearance: &Clearance,
+    reporter: &Reporter,
+) -> Result<PreparedRestore> {
     let began = Instant::now();
     if request.shard.is_some() {
         restrict_to_shard(&mut request)?;
@@ -216,8 +230,8 @@ pub(super) async fn plan_once(attempt: &Attempt<'_>, detour: &Detour, damage: &[
     let needed = catalog.keys_needed(catalog.required_timeline(chosen.timeline)?, chosen.revision, None);
     let planned = async {
         let metadata = metadata::read(&point, &request.scratch, attempt.reporter).await?;
-        let planner = Planner::new(attempt, catalog, chosen, &point, metadata.at_ms).await;
-        Planner { notes, warnings, ..planner }.plan_consistent_point(metadata).await
+        let inputs = PlanInputs::read(attempt, catalog, !damage.is_empty(), chosen, &point, metadata.at_ms).await;
+        plan_consistent_point(&inputs, metadata, Remarks { warnings, notes, details: Vec::new() }).await
     };
     planned.await.map_err(|error| private_keys::name_missing(error, &needed, identities))
 }
@@ -234,71 +248,75 @@ fn restrict_to_shard(request: &mut Request) -> Result<()> {
     Ok(())
 }
 
-impl Planner<'_> {
-    /// Plans this point, or a slightly earlier one that the row log has reached. Only the survey of the old queue shows
-    /// whether that is needed, and only its plan whether the log is intact.
-    async fn plan_consistent_point(mut self, newest: Metadata) -> Result<PreparedRestore> {
-        let newest = self.settle(newest).await?;
-        let earlier = self.find_consistent_point(&newest).await?;
-        let mut chosen = self.chosen;
-        if let Some((_, metadata, _)) = &earlier {
-            chosen.revision = Revision(metadata.revision);
-        }
-
-        if self.request.shard.is_some() && !self.request.point.is_fixed() {
-            let cause = "--shard needs a fixed point in time, because otherwise each shard could restore a different \
-                point in time";
-            return Err(Error::new(ErrorKind::Request, cause).advise(Remedy::FixPoint(chosen.into())));
-        }
-
-        if let Some((point, metadata, note)) = earlier {
-            let mut planner = Planner::new(self.attempt, self.catalog, chosen, &point, metadata.at_ms).await;
-            planner.queue = self.queue.clone();
-            planner.warnings.clone_from(&self.warnings);
-            planner.notes = [self.notes.clone(), vec![note]].concat();
-            let prepared = planner.plan(metadata).await?;
-            // a damaged row log can't replace the newer binlogs
-            if prepared.rows.as_ref().is_some_and(|rows| !rows.archived.is_damaged) {
-                return Ok(prepared);
-            }
-        }
-        self.plan(newest).await
+/// Plans this point, or a slightly earlier one that the row log has reached. Only the survey of the old queue shows
+/// whether that is needed, and only its plan whether the log is intact.
+async fn plan_consistent_point(
+    inputs: &PlanInputs<'_>,
+    newest: Metadata,
+    mut remarks: Remarks,
+) -> Result<PreparedRestore> {
+    let (newest, queue) = remarks.keep(settle(inputs, newest).await?);
+    let earlier = find_consistent_point(inputs, &queue, &newest).await?;
+    let mut chosen = inputs.chosen;
+    if let Some((_, metadata, _)) = &earlier {
+        chosen.revision = Revision(metadata.revision);
     }
 
-    /// Decides about the old queue, and takes back unfinished changes.
-    async fn settle(&mut self, metadata: Metadata) -> Result<Metadata> {
-        let warning_count = self.warnings.len();
-        self.survey_queue(&metadata.keys).await?;
+    if inputs.request.shard.is_some() && !inputs.request.point.is_fixed() {
+        let cause = "--shard needs a fixed point in time, because otherwise each shard could restore a different \
+            point in time";
+        return Err(Error::new(ErrorKind::Request, cause).advise(Remedy::FixPoint(chosen.into())));
+    }
 
-        let metadata = self.take_back_open_tasks(metadata).await?;
-        if metadata.keys.revision != metadata.revision {
-            // The old queue is read again, from the earlier checkpoints. It cannot be kept for these keys.
-            let choice = self.queue.choice;
-            self.warnings.truncate(warning_count);
-            self.survey_queue(&metadata.keys).await?;
-            if self.keeps_queue() {
-                self.queue.choice = choice;
-            }
+    if let Some((point, metadata, note)) = earlier {
+        let PlanInputs { attempt, catalog, is_catalog_damaged, .. } = *inputs;
+        let inputs = PlanInputs::read(attempt, catalog, is_catalog_damaged, chosen, &point, metadata.at_ms).await;
+        let mut remarks = remarks.clone();
+        remarks.notes.push(note);
+        let prepared = make_plan(&inputs, &queue.survey, metadata, remarks).await?;
+        // a damaged row log can't replace the newer binlogs
+        if prepared.rows.as_ref().is_some_and(|rows| !rows.archived.is_damaged) {
+            return Ok(prepared);
         }
-        Ok(metadata)
+    }
+    make_plan(inputs, &queue.survey, newest, remarks).await
+}
+
+/// Decides about the old queue, and takes back unfinished changes.
+async fn settle<'a>(inputs: &PlanInputs<'a>, metadata: Metadata) -> Result<((Metadata, SurveyedQueue<'a>), Remarks)> {
+    let (first, remarks) = survey_queue(inputs, &metadata.keys).await?;
+    let metadata = take_back_open_tasks(inputs, &first.survey, metadata).await?;
+    if metadata.keys.revision == metadata.revision {
+        return Ok(((metadata, first), remarks));
     }
 
-    /// The point to use instead of `newest` if that is ahead of the row log, with its metadata and a note.
-    async fn find_consistent_point(&self, newest: &Metadata) -> Result<Option<(HeldPoint, Metadata, String)>> {
-        let Some(revision) = self.consistent_revision(&newest.keys).await? else { return Ok(None) };
-        let (at, timeline) = (PointInTime::Revision(revision), Some(self.point.timeline));
-        let scope = if self.point.lacks.is_some() && self.request.partial { Scope::Partial } else { Scope::Everything };
-        let Ok(point) = self.archive.choose(self.catalog, RestoreRequest { at, timeline, scope }).await else {
-            return Ok(None);
-        };
-        let point = point.hold().await;
-
-        let earlier = metadata::read(&point, &self.request.scratch, self.attempt.reporter).await?;
-        let earlier = self.take_back_open_tasks(earlier).await?;
-        let note = step_back((Revision(newest.revision), newest.keys.pairs()), (revision, earlier.keys.pairs()));
-        newest.keys.check_pairs().and(earlier.keys.check_pairs())?;
-        Ok(note.map(|note| (point, earlier, note)))
+    // The old queue is read again, from the earlier checkpoints. It cannot be kept for these keys.
+    let (mut second, remarks) = survey_queue(inputs, &metadata.keys).await?;
+    if second.survey.is_kept() {
+        second.survey.choice = first.survey.choice;
     }
+    Ok(((metadata, second), remarks))
+}
+
+/// The point to use instead of `newest` if that is ahead of the row log, with its metadata and a note.
+async fn find_consistent_point(
+    inputs: &PlanInputs<'_>,
+    queue: &SurveyedQueue<'_>,
+    newest: &Metadata,
+) -> Result<Option<(HeldPoint, Metadata, String)>> {
+    let Some(revision) = consistent_revision(inputs, queue, &newest.keys).await? else { return Ok(None) };
+    let (at, timeline) = (PointInTime::Revision(revision), Some(inputs.point.timeline));
+    let scope = if inputs.point.lacks.is_some() && inputs.request.partial { Scope::Partial } else { Scope::Everything };
+    let Ok(point) = inputs.archive.choose(inputs.catalog, RestoreRequest { at, timeline, scope }).await else {
+        return Ok(None);
+    };
+    let point = point.hold().await;
+
+    let earlier = metadata::read(&point, &inputs.request.scratch, inputs.attempt.reporter).await?;
+    let earlier = take_back_open_tasks(inputs, &queue.survey, earlier).await?;
+    let note = step_back((Revision(newest.revision), newest.keys.pairs()), (revision, earlier.keys.pairs()));
+    newest.keys.check_pairs().and(earlier.keys.check_pairs())?;
+    Ok(note.map(|note| (point, earlier, note)))
 }
 
 /// The keys for an error that occurs before the point in time is known.

@@ -19,7 +19,7 @@ use eyrie_source::milvus_bucket::open_queue_bucket;
 use eyrie_source::queue::{has_checkpoints, list_used_channels};
 
 use super::choice::{QueueChoice, QueueContent, QueueFacts, RunSince};
-use super::{ArchivedRows, OldQueueUse, QueueTarget, RowSource};
+use super::{ArchivedRows, OldQueueUse, QueueAction, QueueTarget, RowSource};
 use crate::limits::LOST_STORE_LIMIT;
 use crate::whole::live_keys::LiveKeys;
 use crate::whole::request::{Changes, Request};
@@ -71,6 +71,11 @@ impl OldQueue {
 }
 
 impl QueueSurvey {
+    /// Whether Milvus will start on its old queue.
+    pub(in crate::whole) fn is_kept(&self) -> bool {
+        self.choice.action == QueueAction::Keep
+    }
+
     /// The decision where no queue can be examined: what the user has asked for.
     pub(in crate::whole) fn unexamined(wish: OldQueueUse) -> Self {
         let facts = QueueFacts { wish, ..QueueFacts::default() };
