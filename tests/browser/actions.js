@@ -1,4 +1,4 @@
-// Uses the buttons of a console that tests/tests/time_travel/console_actions.rs or rows/mistakes.rs has prepared.
+// Uses the buttons of a console that tests/backup/time_travel/console_actions.rs or rows/mistakes.rs has prepared.
 //
 // usage: node actions.js URL ADMIN_TOKEN STEP...
 

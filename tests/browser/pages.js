@@ -1,4 +1,4 @@
-// Goes through each page of the console that tests/tests/time_travel/console.rs has prepared, and prints the commands that it
+// Goes through each page of the console that tests/backup/time_travel/console.rs has prepared, and prints the commands that it
 // shows for the moment before the drop.
 //
 // usage: node pages.js URL ADMIN_TOKEN HOSTILE_NAME_AS_SHOWN PROCESS_ID

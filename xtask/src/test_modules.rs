@@ -17,7 +17,10 @@ pub(crate) fn check() -> Result<()> {
             check_package(&package?.path())?;
         }
     }
-    check_folder(&shell::root().join("tests/quick"), false)
+    for group in ["quick", "store", "backup", "milvus", "deployment", "released", "cli"] {
+        check_folder(&shell::root().join("tests").join(group), false)?;
+    }
+    Ok(())
 }
 
 fn check_package(package: &Path) -> Result<()> {

@@ -14,7 +14,7 @@ STARTED = time.monotonic()
 
 
 class Host:
-    """The connection to `tests/tests/heavy/life.rs`, whose `Request` lists what it does."""
+    """The connection to `tests/milvus/heavy/life.rs`, whose `Request` lists what it does."""
 
     def __init__(self) -> None:
         connection = socket.socket(socket.AF_UNIX)

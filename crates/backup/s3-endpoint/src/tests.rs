@@ -1,4 +1,4 @@
-//! The cache and the overlay. `tests/tests/time_travel/opened.rs` compares the S3 calls with another server.
+//! The cache and the overlay. `tests/backup/time_travel/opened.rs` compares the S3 calls with another server.
 
 use std::io;
 use std::ops::Range;

@@ -1,0 +1,8 @@
+//! What all commands share: input files, outputs, the manual and the scripts.
+
+mod heavy;
+mod input_files;
+mod manual;
+mod other_sites;
+mod outputs;
+mod reference;

@@ -1,0 +1,3 @@
+//! The tests of `./scripts/test --all`: they need root or further programs, or take minutes.
+
+mod rolling_upgrade;

@@ -1,0 +1,298 @@
+//! Archives of earlier formats work before and after `backup migrate`, and earlier releases refuse the newest one.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use eyrie_test_support::assert_says;
+use eyrie_tests::backup::Backup;
+use eyrie_tests::binaries::{Program, source_dir};
+use eyrie_tests::files::files;
+use eyrie_tests::place::{Place, wait_until};
+use eyrie_tests::small_milvus::{FLUSHED, SmallMilvus, log_name};
+use eyrie_tests::store::bounded;
+use serde_json::Value;
+
+use super::{FILES, Known, PATIENCE, newest, releases, start, text};
+use crate::backup::replicas::{Agent, agent_settings, keygen, restore};
+
+/// Segments of two objects each, so that the objects are packed.
+const FIXTURE_SEGMENTS: u64 = 60;
+
+#[test]
+fn released_archives_work_before_and_after_their_migration() -> Result<()> {
+    releases(FILES)?.iter().try_for_each(|file| use_and_migrate(file).with_context(|| file.display().to_string()))
+}
+
+#[test]
+fn heavy_version_0_1_uses_format_1_and_refuses_format_3_by_name() -> Result<()> {
+    use_and_refuse(&Program::version_0_1()?, 1)
+}
+
+#[test]
+fn heavy_the_earlier_release_uses_format_2_and_refuses_format_3_by_name() -> Result<()> {
+    use_and_refuse(&Program::earlier()?, 2)
+}
+
+#[test]
+fn a_running_agent_migrates_its_archive_and_its_replica() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    milvus.flush(1)?;
+    let replica = format!("replicas: [{{name: near, every: 1s, archive: {}}}]", milvus.path("replica").display());
+    create_in_format(&milvus, 1, &format!("{replica}\n{}", agent_settings()?.1))?;
+    let list = |flags: &str| -> Value {
+        let listed = milvus.backup(&format!("list -w json {flags}"));
+        listed.ok().and_then(|listed| serde_json::from_str(&listed.stdout).ok()).unwrap_or_default()
+    };
+    let _agent = Agent::start(&milvus)?;
+    ensure!(wait_until(PATIENCE, || list("--replica near")["format"] == 1));
+    let writer = list("")["writer"].clone();
+
+    let plan = milvus.backup_ok("migrate --dry-run")?;
+    assert_says!(plan, "cannot_be_undone");
+    ensure!(plan.contains("near") && list("")["format"] == 1, "{plan}");
+    milvus.backup_ok("migrate")?;
+    ensure!(list("")["format"] == 3 && list("")["writer"] == writer, "the agent was replaced");
+    assert_says!(milvus.backup_ok("migrate")?, "already_migrated");
+
+    milvus.flush(2)?;
+    let revision = milvus.store.revision()?;
+    ensure!(wait_until(PATIENCE, || list("--replica near")["protection"]["restorable"]["revision"] == revision));
+    ensure!(list("--replica near")["format"] == 3);
+    restore(&milvus, "--replica near --at latest", &[1, 2])
+}
+
+#[test]
+fn heavy_a_running_earlier_release_is_not_migrated() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    milvus.flush(1)?;
+    let mut tail = earlier_command(&Program::version_0_1()?, &milvus, "tail")
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()?;
+    let is_running = wait_until(PATIENCE, || milvus.path("archive/catalog/000000000003.json").exists());
+    let outcome = milvus.backup("migrate");
+    tail.kill()?;
+    tail.wait()?;
+
+    let outcome = outcome?;
+    ensure!(is_running && outcome.code != 0, "{outcome:?}");
+    assert_says!(outcome.text, "earlier_release_runs");
+    assert_says!(milvus.backup_ok("list")?, "format_is_listed", 1);
+    Ok(())
+}
+
+#[test]
+fn the_fixture_of_format_2_is_restored_and_continued() -> Result<()> {
+    use_fixture(&source_dir().join("released/archive-2.tar.zst"), 2)
+}
+
+/// The fixture is encrypted, and has packs, two large objects, a hold, and segments in files and in records.
+#[test]
+fn the_fixture_of_format_3_is_restored_and_continued() -> Result<()> {
+    use_fixture(&source_dir().join("released/archive-3.tar.zst"), 3)
+}
+
+#[test]
+fn objects_with_hashes_of_both_kinds_are_verified_repaired_and_restored() -> Result<()> {
+    for is_encrypted in [false, true] {
+        let milvus = SmallMilvus::start()?;
+        let recipients = if is_encrypted { format!("recipients: [{}]", keygen(&milvus)?) } else { String::new() };
+        let point = if is_encrypted { "--identity key --at latest" } else { "--at latest" };
+        milvus.configure(&recipients)?;
+        flush_large(&milvus, 1)?;
+        create_in_format(&milvus, 2, &recipients)?;
+        milvus.backup_ok("migrate")?;
+        flush_large(&milvus, 2)?;
+        milvus.backup_ok("take")?;
+        ensure!(count_hashes(&milvus, point)? == [4, 2]);
+        milvus.backup_ok("verify --read-data")?;
+        restore(&milvus, point, &[1, 2])?;
+
+        let objects = files(&milvus.path("archive/objects"))?;
+        ensure!(objects.len() == 4, "an object was copied again: {:?}", objects.keys());
+        for (name, mut bytes) in objects {
+            let middle = bytes.len() / 2;
+            bytes[middle] ^= 1;
+            fs::write(milvus.path("archive/objects").join(name), bytes)?;
+        }
+        let refused = milvus.backup(&format!("restore {point} --data-dir refused --to-bucket ./refused-objects"))?;
+        ensure!(refused.code != 0, "{refused:?}");
+        let damaged = milvus.backup("verify --read-data")?;
+        ensure!(damaged.code != 0, "{damaged:?}");
+        assert_says!(damaged.text, "hash_differs");
+
+        milvus.backup("verify --read-data --repair")?;
+        milvus.backup_ok("verify --read-data")?;
+        ensure!(count_hashes(&milvus, point)? == [4, 2]);
+        restore(&milvus, point, &[1, 2])?;
+    }
+    Ok(())
+}
+
+#[test]
+fn ls_prints_what_sha256sum_gives_for_large_objects_of_a_new_encrypted_archive() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    milvus.configure(&format!("recipients: [{}]", keygen(&milvus)?))?;
+    flush_large(&milvus, 1)?;
+    milvus.backup_ok("take")?;
+
+    let listed = milvus.backup_ok("ls -w json --identity key --at latest")?;
+    let events: Vec<Value> = listed.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
+    for name in [log_name(1, 1000), log_name(1, 1001)] {
+        let event = events.iter().find(|event| event["name"] == name).with_context(|| format!("{name}: {listed}"))?;
+        let printed = Command::new("sha256sum").arg(milvus.path("bucket").join(&name)).output()?.stdout;
+        let sha256 = std::str::from_utf8(&printed)?.get(..64).context("sha256sum printed no hash")?;
+        ensure!(event["sha256"] == sha256 && event["blake3"].is_string(), "{event}");
+    }
+
+    ensure!(count_hashes(&milvus, "--no-read")? == [0, 2]);
+    std::fs::remove_dir_all(milvus.path("archive/objects"))?;
+    let listed = milvus.backup("ls -w json --identity key")?;
+    ensure!(listed.code == 1 && listed.text.contains("could not be read"), "{listed:?}");
+    Ok(())
+}
+
+/// A segment with an object that is copied through memory, and one that is streamed.
+fn flush_large(milvus: &SmallMilvus, segment: u64) -> Result<()> {
+    for (log, lines) in [(1000, 20_000), (1001, 250_000)] {
+        milvus.write_object(&log_name(segment, log), format!("rows of {segment}, log {log}\n").repeat(lines))?;
+    }
+    milvus.put_segment(segment, FLUSHED)
+}
+
+/// How many objects of a point in time have a SHA-256, and how many a BLAKE3.
+fn count_hashes(milvus: &SmallMilvus, point: &str) -> Result<[usize; 2]> {
+    let listed = milvus.backup_ok(&format!("ls -w json {point}"))?;
+    let events: Vec<Value> = listed.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
+    Ok(["sha256", "blake3"].map(|kind| events.iter().filter(|event| event[kind].is_string()).count()))
+}
+
+/// An earlier release continues an archive in its own format, and changes nothing after the migration.
+fn use_and_refuse(earlier: &Program, format: u32) -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    milvus.flush(1)?;
+    create_in_format(&milvus, format, "")?;
+    milvus.flush(2)?;
+    for line in ["take", "verify --read-data"] {
+        let (code, said) = run_earlier(earlier, &milvus, line)?;
+        ensure!(code == 0, "{line}: {said}");
+    }
+
+    milvus.backup_ok("migrate")?;
+    let before = files(&milvus.path("archive"))?;
+    let restore_line = "restore --data-dir new --to-bucket ./restored";
+    let readers =
+        ["list", "show", "history", "diff --to live", "open --listen-etcd 127.0.0.1:0 --listen-s3 127.0.0.1:0"];
+    let writers = ["take", "take --take-over --accept-damage", "tail", "verify --repair", "expire", "drill"];
+    let refusal = format!("format 3; this version supports up to {format}");
+    for line in readers.into_iter().chain(writers).chain([restore_line]) {
+        let (code, said) = run_earlier(earlier, &milvus, line)?;
+        ensure!(code > 0 && said.contains(&refusal), "{line}: {code}: {said}");
+    }
+    ensure!(files(&milvus.path("archive"))? == before, "the earlier release has changed the archive");
+    restore(&milvus, "--at latest", &[1, 2])
+}
+
+fn use_fixture(fixture: &Path, format: u32) -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    eyrie_tests::files::unpack(fixture, &milvus.path(""))?;
+    let recipient = fs::read_to_string(milvus.path("recipient"))?;
+    milvus.configure(&format!("recipients: [{recipient}]"))?;
+    let segments: Vec<u64> = (1..=FIXTURE_SEGMENTS + 1).collect();
+
+    let blake3_count = if format == 3 { 2 } else { 0 };
+    ensure!(count_hashes(&milvus, "--identity key --at latest")?[1] == blake3_count);
+    milvus.backup_ok("verify --read-data")?;
+    restore(&milvus, "--identity key --at first", &segments[..segments.len() - 1])?;
+    restore(&milvus, "--identity key --at latest", &segments)?;
+    let history = milvus.backup_ok("history --identity key --key counter")?;
+    ensure!((0..8).all(|count| history.contains(&format!("counter = {count}"))), "{history}");
+
+    // another store, so a new timeline
+    milvus.flush(1)?;
+    milvus.backup_ok("take --take-over")?;
+    ensure!(serde_json::from_str::<Value>(&milvus.backup("list -w json")?.stdout)?["format"] == format);
+    restore(&milvus, "--identity key --at latest", &[1])?;
+    restore(&milvus, "--identity key --timeline 1 --at latest", &segments)
+}
+
+/// Takes a first backup in this format, and leaves a configuration with these further lines.
+fn create_in_format(milvus: &SmallMilvus, format: u32, more: &str) -> Result<()> {
+    let (config, archive) = (milvus.path("eyrie.yaml"), milvus.path("archive"));
+    let with_format = format!("archive: {{url: {}, format: {format}}}", archive.display());
+    fs::write(&config, fs::read_to_string(&config)?.replace(&format!("archive: {}", archive.display()), &with_format))?;
+    milvus.backup_ok("take")?;
+    milvus.configure(more)
+}
+
+fn earlier_command(earlier: &Program, milvus: &SmallMilvus, line: &str) -> Command {
+    let mut command = Command::new(&earlier.serve[0]);
+    command.arg("backup").args(line.split(' ')).args(["--config", "eyrie.yaml"]).current_dir(milvus.path(""));
+    command.env_remove("STATE_DIRECTORY").env("XDG_STATE_HOME", milvus.path("state")).stdin(Stdio::null());
+    command
+}
+
+fn run_earlier(earlier: &Program, milvus: &SmallMilvus, line: &str) -> Result<(i32, String)> {
+    let mut command = earlier_command(earlier, milvus, line);
+    let out = bounded(command.stdout(Stdio::piped()).stderr(Stdio::piped()), Duration::from_secs(60))?;
+    Ok((out.status.code().unwrap_or(-1), String::from_utf8_lossy(&[out.stdout, out.stderr].concat()).into_owned()))
+}
+
+fn use_and_migrate(file: &Path) -> Result<()> {
+    let (root, place) = (tempfile::tempdir()?, Place::apart()?);
+    eyrie_tests::files::unpack(file, root.path())?;
+    let dir = root.path().join("released");
+    let known: Known = serde_json::from_slice(&fs::read(dir.join("known.json"))?)?;
+    let config = dir.join("eyrie.yaml");
+    fs::write(&config, fs::read_to_string(&config)?.replace(text(&known.dir), text(&dir)))?;
+    let eyrie = Backup::new(root.path(), &place);
+    let backup = |args: &[&str]| eyrie.run(&[args, &["--config", text(&config)]].concat());
+    let identity = known.identity_flags(&dir);
+    let identity: Vec<&str> = identity.iter().map(String::as_str).collect();
+    let (first_format, queue): (u32, &[&str]) =
+        if known.unflushed_rows.is_some() { (2, &["--empty-queue"]) } else { (1, &[]) };
+
+    let objects = dir.join("milvus/objects");
+    backup(&[&["restore", "--objects-only", "--to-bucket", text(&objects)][..], &identity].concat())?;
+    let store = start(root.path(), &dir.join("store"), &place)?;
+    let (first, mut restored) = (known.revision.to_string(), Vec::new());
+    for format in [first_format, 3] {
+        let name = format!("format-{format}");
+        store.etcdctl_ok(&["put", &name, "x"])?;
+        backup(&["take"])?;
+        let list = backup(&["list", "--output", "json"])?;
+        ensure!(newest(&list)? == (1, store.revision()?) && serde_json::from_str::<Value>(&list)?["format"] == format);
+        backup(&["verify", "--read-data"])?;
+
+        for at in [first.as_str(), "latest"] {
+            let (data, bucket) = (dir.join(format!("{name}-{at}")), dir.join(format!("{name}-{at}-objects")));
+            let line = ["restore", "--at", at, "--data-dir", text(&data), "--to-bucket", text(&bucket)];
+            backup(&[&line[..], &identity, queue].concat())?;
+            restored.push(files(&bucket)?);
+        }
+        let ports = ["--listen-etcd", "127.0.0.1:0", "--listen-s3", "127.0.0.1:0"];
+        let mut opened =
+            eyrie.tail(&[&["open", "--config", text(&config), "--at", &first][..], &ports, &identity].concat())?;
+        opened.wait("opened", |news| news["revision"] == known.revision)?;
+        opened.stop()?;
+
+        let before = files(&dir.join("archive"))?;
+        backup(&["migrate"])?;
+        check_only_records_were_added(&before, files(&dir.join("archive"))?)?;
+    }
+    ensure!(!restored[0].is_empty() && restored.iter().all(|one| *one == restored[0]), "the objects differ");
+    Ok(())
+}
+
+fn check_only_records_were_added(
+    before: &BTreeMap<String, Vec<u8>>,
+    mut after: BTreeMap<String, Vec<u8>>,
+) -> Result<()> {
+    after.retain(|name, _| before.contains_key(name) || !name.starts_with("catalog/"));
+    ensure!(after == *before, "the migration has changed files");
+    Ok(())
+}
