@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail};
 
-use crate::sources;
+use crate::{shell, sources};
 
 /// The layers of one crate.
 struct Layers {
@@ -18,43 +18,20 @@ struct Layers {
 }
 
 const SERVER: Layers = Layers { source: "crates/store/server/src", order: SERVER_ORDER, exports: SERVER_EXPORTS };
-const REPOSITORY: Layers = Layers {
-    source: "crates/backup/archive/src",
-    order: REPOSITORY_ORDER,
-    exports: &[
-        ("Archive", "archive"),
-        ("ChosenPoint", "archive"),
-        ("HeldFiles", "archive"),
-        ("HeldPoint", "archive"),
-        ("Unguarded", "archive"),
-    ],
-};
 const CAPTURE: Layers =
     Layers { source: "crates/backup/capture/src", order: CAPTURE_ORDER, exports: &[("QueueRetention", "rows")] };
 const RESTORE: Layers = Layers { source: "crates/backup/restore/src", order: RESTORE_ORDER, exports: &[] };
 const AGENT: Layers = Layers { source: "crates/backup/agent/src", order: AGENT_ORDER, exports: &[] };
 
-const REPOSITORY_ORDER: &[&[&str]] = &[
-    &["lib"],
-    &["queue", "receipt"],
-    &["milvus_bucket"],
-    &["archive"],
-    &["source"],
-    &["config"],
-    &[
-        "progress",
-        "change",
-        "without_milvus",
-        "error",
-        "findings",
-        "limits",
-        "point",
-        "scratch",
-        "threads",
-        "wording",
-        "write_checks",
-    ],
+/// The code that reads an archive only through its guards.
+const GUARDED: [&str; 5] = [
+    "crates/backup/source/src",
+    "crates/backup/restore/src",
+    "crates/backup/agent/src",
+    "crates/backup/console/src",
+    "crates/cli/src",
 ];
+
 const CAPTURE_ORDER: &[&[&str]] = &[
     &["lib"],
     &["take"],
@@ -150,7 +127,22 @@ const SERVER_EXPORTS: &[(&str, &str)] = &[
 /// # Errors
 /// Lists each import from a higher layer.
 pub(crate) fn check() -> Result<()> {
-    [SERVER, REPOSITORY, CAPTURE, RESTORE, AGENT].iter().try_for_each(check_crate)
+    [SERVER, CAPTURE, RESTORE, AGENT].iter().try_for_each(check_crate)?;
+    check_guards()
+}
+
+/// Only `capture` may reach an archive without the pin and the hold.
+fn check_guards() -> Result<()> {
+    for folder in GUARDED {
+        for file in sources::find(&shell::root().join(folder), &["rs"])?.iter().filter(|file| !is_test(file)) {
+            let text = fs::read_to_string(file).with_context(|| format!("read {}", file.display()))?;
+            let product = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or(&text);
+            if product.contains("unguarded") {
+                bail!("{} reads an archive unguarded: use Archive::choose, or move the code to capture", file.display());
+            }
+        }
+    }
+    Ok(())
 }
 
 fn check_crate(layers: &Layers) -> Result<()> {
