@@ -51,7 +51,11 @@ const PROHIBITIONS: &[Prohibition] = &[
         links: IMPURE,
         reason: "decisions are pure, so that a simulation can run them",
     },
-    Prohibition { of: &["store/disk", "backup/deployment"], links: &["tokio"], reason: "its callers expect it to block" },
+    Prohibition {
+        of: &["store/disk", "backup/deployment"],
+        links: &["tokio"],
+        reason: "its callers expect it to block",
+    },
     Prohibition { of: &["common/object-storage"], links: &["tonic"], reason: "buckets need no gRPC" },
     Prohibition {
         of: &["tests"],

@@ -138,7 +138,10 @@ fn check_guards() -> Result<()> {
             let text = fs::read_to_string(file).with_context(|| format!("read {}", file.display()))?;
             let product = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or(&text);
             if product.contains("unguarded") {
-                bail!("{} reads an archive unguarded: use Archive::choose, or move the code to capture", file.display());
+                bail!(
+                    "{} reads an archive unguarded: use Archive::choose, or move the code to capture",
+                    file.display()
+                );
             }
         }
     }

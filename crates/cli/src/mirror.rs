@@ -323,7 +323,8 @@ fn removals(plan: &MirrorPlan) -> String {
     let mut text =
         format!("objects to be removed from DST: {}, {}", plan.removals.len(), byte_size(plan.removal_bytes()));
     for removal in plan.removals.iter().take(STEPS_SHOWN) {
-        let (name, len) = (printable(&removal.key), byte_size(removal.len));
+        let name = printable(&removal.key);
+        let len = byte_size(removal.len);
         text.push_str(&format!("\n  remove {name} ({len}): SRC does not have it"));
     }
     if plan.removals.len() > STEPS_SHOWN {
@@ -344,7 +345,8 @@ fn dry(plan: &MirrorPlan) -> String {
         text.push_str(&removals(plan));
         text.push('\n');
     }
-    let (copies, bytes) = (plural(plan.copies.len() as u64, "object"), byte_size(plan.copy_bytes()));
+    let copies = plural(plan.copies.len() as u64, "object");
+    let bytes = byte_size(plan.copy_bytes());
     text.push_str(&format!(
         "Would copy {copies} ({bytes}) and remove {}; {} are the same",
         plan.removals.len(),

@@ -170,8 +170,12 @@ fn a_signal_ends_it_gracefully_and_the_data_stays() {
 fn kubeadms_command_line_starts_a_member() {
     let dir = tempfile::tempdir().unwrap();
     let file = |name: &str| format!("{}/../store/ctl/tests/conversation/certs/{name}", env!("CARGO_MANIFEST_DIR"));
-    let (ca, cert, key) = (file("ca.pem"), file("member.pem"), file("member.key"));
-    let (client, peer, metrics) = (free_port(), free_port(), free_port());
+    let ca = file("ca.pem");
+    let cert = file("member.pem");
+    let key = file("member.key");
+    let client = free_port();
+    let peer = free_port();
+    let metrics = free_port();
     let flags = format!(
         "--advertise-client-urls=https://127.0.0.1:{client} --cert-file={cert} --client-cert-auth=true \
          --feature-gates=InitialCorruptCheck=true --initial-advertise-peer-urls=https://127.0.0.1:{peer} \

@@ -10,8 +10,8 @@ use eyrie_tests::place::{Place, wait_until};
 use eyrie_tests::retention_relay;
 use regex::Regex;
 
-use crate::deployment::heavy::machine::{LIMIT, Machine};
 use crate::backup::holds::SHORT_RETENTION;
+use crate::deployment::heavy::machine::{LIMIT, Machine};
 
 /// Whether the bucket lets an object be replaced and deleted.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -28,7 +28,8 @@ const LARGE_ROW_EVERY: usize = 10;
 #[test]
 fn heavy_open_and_restore_begin_after_a_bounded_number_of_round_trips() -> Result<()> {
     let mut queue = SmallQueue::start("")?;
-    let more = format!("recipients: [{}]\ntail: {{segment-age-ms: 50}}", crate::backup::replicas::keygen(&queue.milvus)?);
+    let more =
+        format!("recipients: [{}]\ntail: {{segment-age-ms: 50}}", crate::backup::replicas::keygen(&queue.milvus)?);
     queue.configure("rdb_data", &more)?;
     let writes = write_for_long(&mut queue)?;
 

@@ -39,7 +39,9 @@ pub(crate) async fn keep_note(config: &Config, status: &Status) -> Infallible {
 
 impl Note {
     fn describe(&self, now: UnixMillis) -> Option<String> {
-        let (copied, open, left) = (plural(self.copied, "object"), self.open, duration(self.left_ms));
+        let copied = plural(self.copied, "object");
+        let open = self.open;
+        let left = duration(self.left_ms);
         (now.since(self.at_ms) < BACKLOG_NOTE_VALID_MS)
             .then(|| format!("The agent has copied {copied}; {open} to go, about {left} left."))
     }

@@ -49,7 +49,9 @@ pub(crate) struct BucketOutcome {
 pub(crate) async fn run(config: &Config, reporter: &Reporter) -> Result<BucketOutcome, AgentError> {
     reporter.step("checking Milvus's bucket");
     let mut report = live::check_configured(config).await?;
-    let (mut files_healed, mut healed, mut trouble) = (0, None, Vec::new());
+    let mut files_healed = 0;
+    let mut healed = None;
+    let mut trouble = Vec::new();
 
     // a disk that is not mounted must not be filled from the archive
     if config.agent.heal && !report.none_found && report.files().any(|file| file.archived == Some(true)) {

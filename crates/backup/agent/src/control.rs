@@ -136,11 +136,13 @@ impl JobControl {
 
     /// Runs the work of a job; `None` if it was cancelled.
     pub(crate) async fn run<T>(&self, job: Job, work: impl Future<Output = T>) -> Option<T> {
-        let (began_ms, step) = (UnixMillis::now().unsigned(), "starting".to_owned());
+        let began_ms = UnixMillis::now().unsigned();
+        let step = "starting".to_owned();
         self.change(|jobs| {
             jobs.requested.remove(&job);
             jobs.advanced_at = Some(Instant::now());
-            let (step_began_ms, unit) = (began_ms, "bytes");
+            let step_began_ms = began_ms;
+            let unit = "bytes";
             jobs.running =
                 Some(RunningJob { job, began_ms, step, step_began_ms, done: 0, total: 0, unit, cancelled: false });
             jobs.log(false, &format!("{} started", job.name()));
@@ -242,10 +244,8 @@ impl Jobs {
     }
 
     fn log(&mut self, warning: bool, text: &str) {
-        let (job, text) = (
-            self.running.as_ref().map(|run| run.job.name()),
-            eyrie_text::safe_text(text).chars().take(LOG_LINE_CHARS).collect(),
-        );
+        let job = self.running.as_ref().map(|run| run.job.name());
+        let text = eyrie_text::safe_text(text).chars().take(LOG_LINE_CHARS).collect();
         self.log.push_back(LogLine { at_ms: UnixMillis::now().unsigned(), job, warning, text });
         if self.log.len() > LOG_LINES {
             self.log.pop_front();

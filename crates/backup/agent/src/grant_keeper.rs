@@ -120,7 +120,8 @@ impl Keys<'_> {
         let mut found = Vec::new();
         for (name, id) in known.names.list_dropped().filter(|(name, id)| now.names.has_only_namesake(name, *id)) {
             let mut last = Vec::new();
-            let (mut with, mut without) = (known.revision.0, now.revision.0);
+            let mut with = known.revision.0;
+            let mut without = now.revision.0;
             while without - with > 1 {
                 let middle = with.midpoint(without);
                 match self.read(Some(Revision(middle))).await? {

@@ -250,7 +250,8 @@ pub(crate) async fn verify_slice(
     if let Some(why) = &slice.failure {
         return Err(AgentError::Unfinished(why.clone()));
     }
-    let (is_last, files_left) = (slice.is_last, slice.files_left);
+    let is_last = slice.is_last;
+    let files_left = slice.files_left;
     Ok(match pass.commit(archive, slice).await.map(Box::new) {
         Some(report) if is_last => JobReport::Verified(report),
         report => JobReport::Slice { report, files_left },

@@ -81,7 +81,8 @@ pub fn locate(config: &Config) -> Locations {
 
 pub(crate) async fn watch(config: &Config, status: &Status, reporter: &Reporter) -> Infallible {
     let Some(section) = &config.milvus else { return std::future::pending().await };
-    let (milvus, agent) = (RunningMilvus(section), locate(config));
+    let milvus = RunningMilvus(section);
+    let agent = locate(config);
     let mut stored = Followed::read(config);
     let mut followed = if stored.agent == agent { stored.clone() } else { Followed { agent, ..Followed::default() } };
     let is_standalone = matches!(section.queue, None | Some(QueueConfig::RocksMq { .. }));

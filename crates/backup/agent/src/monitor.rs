@@ -207,7 +207,8 @@ impl ArchiveFollower {
 
     /// Whether any record of a sample is missing or damaged. Successive samples cover all that a reader needs.
     async fn lacks_records(&mut self, catalog: &Catalog) -> Result<bool> {
-        let (first, head) = (catalog.checkpoint().map_or(Seq::FIRST, |link| link.seq).0, catalog.head().seq.0);
+        let first = catalog.checkpoint().map_or(Seq::FIRST, |link| link.seq).0;
+        let head = catalog.head().seq.0;
         let step = (head - first + 1).div_ceil(SAMPLED_RECORDS);
         self.samples += 1;
 

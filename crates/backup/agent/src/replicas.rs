@@ -127,7 +127,8 @@ impl ReplicaKeeper {
 
     /// Logs the warnings of one round, and its progress if it is long.
     fn log_round(&self) -> CopyReporter {
-        let (reporter, name) = (self.reporter.clone(), self.section.name.clone());
+        let reporter = self.reporter.clone();
+        let name = self.section.name.clone();
         let log = std::sync::Mutex::new(CopyLog::default());
         CopyReporter::new(move |event| {
             if let Some(line) = log.lock().ok().and_then(|mut log| log.note(&event, Now::read().steady_ms)) {

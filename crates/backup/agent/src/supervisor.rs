@@ -210,7 +210,8 @@ impl Supervisor {
 
     /// Damage becomes the job's result at once. Only the last slice can make it a success.
     fn record_slice(&self, slice: &JobReport, history: &mut JobHistory) {
-        let (job, now) = (Job::VerifyData, UnixMillis::now());
+        let job = Job::VerifyData;
+        let now = UnixMillis::now();
         let before = self.agent.status.job(job);
         let state = match slice.result() {
             (JobResult::Ok, _) => JobState { is_retried: false, ..before },
@@ -299,7 +300,8 @@ impl Supervisor {
             }
             JobReport::Drilled(drilled) => {
                 status.metrics.set_drill(drilled);
-                let (rpo, rto) = (drilled.rpo_ms as f64 / 1000.0, drilled.rto_ms as f64 / 1000.0);
+                let rpo = drilled.rpo_ms as f64 / 1000.0;
+                let rto = drilled.rto_ms as f64 / 1000.0;
                 let drill = format!("restore drill of revision {}", drilled.revision);
                 if drilled.ok {
                     self.reporter.info(format!(

@@ -66,7 +66,8 @@ impl CopyLog {
     }
 
     fn describe(&self, now_ms: u64) -> String {
-        let ((files, bytes), (of_files, of_bytes)) = (self.done, self.total);
+        let (files, bytes) = self.done;
+        let (of_files, of_bytes) = self.total;
         let left_ms = extrapolate(now_ms.saturating_sub(self.began_ms), bytes, of_bytes.saturating_sub(bytes));
         let left = left_ms.map(|ms| format!(", about {} left", duration(ms))).unwrap_or_default();
         format!("{files} of {of_files} files, {} of {}{left}", byte_size(bytes), byte_size(of_bytes))

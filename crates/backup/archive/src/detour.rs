@@ -78,7 +78,8 @@ impl Detour {
             |file: Stored| async move { download::find_fault(&archive.bucket, &file).await.map(|fault| (file, fault)) };
         let mut results = futures::stream::iter(files).map(check).buffered(archive.bucket.parallel());
 
-        let (mut usable, mut lost) = (Vec::new(), Vec::new());
+        let mut usable = Vec::new();
+        let mut lost = Vec::new();
         while let Some((file, fault)) = results.try_next().await? {
             let Some(what) = fault else {
                 usable.extend(self.catalog.is_damaged(&file.path).then_some(file.path));
@@ -116,7 +117,8 @@ impl Detour {
     async fn review_objects(&mut self, point: &RecoveryPoint) -> Result<()> {
         let (EndBound::Revision(revision) | EndBound::Time { first: revision, .. }) = point.stop;
         let damaged: Vec<StoredPath> = self.catalog.damaged_objects_at(point.timeline, revision).cloned().collect();
-        let (archive, lookup) = (&self.archive, &self.archive.open_lookup(&self.catalog));
+        let archive = &self.archive;
+        let lookup = &self.archive.open_lookup(&self.catalog);
 
         let review = |path: StoredPath| async move {
             let Some(entry) = find_entry(lookup, &path).await else { return Ok(None) };

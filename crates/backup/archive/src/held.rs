@@ -220,7 +220,8 @@ impl HeldFiles {
 
     /// Copies an object that is stored as it was at the source, and verifies the copy.
     pub async fn copy_plain_object(&self, entry: &Entry, to: &Bucket, name: &str) -> Result<Stat> {
-        let (from, hash) = (self.bucket_for(Read::Object(entry)).await, entry.hash.kind().into());
+        let from = self.bucket_for(Read::Object(entry)).await;
+        let hash = entry.hash.kind().into();
         let copied = to.copy_hashed(from, entry.stored.path.as_str(), name, CopyCheck::Hash, hash).await?;
         if copied.len == entry.len && copied.content.is_some_and(|content| content.hash == entry.hash.bytes()) {
             return Ok(copied.stat);

@@ -123,7 +123,8 @@ impl HeldPoint {
     /// A segment is damaged, or the bucket failed; or the visitor's error.
     pub async fn visit_tail(&self, mut visit: impl FnMut(RevisionChanges) -> Result<()>) -> Result<()> {
         let files = self.files.prefetch(self.tail_files().cloned().collect()).await;
-        let (bucket, identities) = (&files.bucket, &files.identities);
+        let bucket = &files.bucket;
+        let identities = &files.identities;
         let fetches: Vec<_> = self.tail.iter().map(|segment| change_log_segment(bucket, segment, identities)).collect();
         let mut fetched = futures::stream::iter(fetches).buffered(TAIL_FETCHES);
 
@@ -225,7 +226,8 @@ impl HeldFiles {
         let bytes = reading.bytes.map_err(Error::from);
         let mut plain = open(bytes, Encoding::of(name), &self.identities, taken.plain.len).await?;
         let mut file = create_temporary(scratch).map_err(failed)?;
-        let (mut hash, mut len) = (Sha256::new(), 0u64);
+        let mut hash = Sha256::new();
+        let mut len = 0u64;
         while let Some(chunk) = plain.try_next().await? {
             hash.update(&chunk);
             len += chunk.len() as u64;

@@ -231,7 +231,8 @@ impl Wanted {
     /// Writes a lease, unless the leases end within `delay`. The result ends when the task does.
     fn start_write(&mut self, archive: &Archive, leased: Leased, delay: Option<Duration>) -> oneshot::Receiver<()> {
         // the task must not keep the leases alive
-        let (leases, archive) = (Arc::downgrade(&archive.leases), archive.for_view());
+        let leases = Arc::downgrade(&archive.leases);
+        let archive = archive.for_view();
         let (end, ended) = oneshot::channel();
         self.tasks.spawn(async move {
             if let Some(delay) = delay {

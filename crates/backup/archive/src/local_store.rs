@@ -69,7 +69,8 @@ fn select_listeners(endpoints: &[String], matches: fn(SocketAddr, SocketAddr) ->
 
 /// Whether a connection to the endpoint reaches the listener. Another store may have the same port on another address.
 fn serves(listener: SocketAddr, endpoint: SocketAddr) -> bool {
-    let (listening, wanted) = (listener.ip().to_canonical(), endpoint.ip().to_canonical());
+    let listening = listener.ip().to_canonical();
+    let wanted = endpoint.ip().to_canonical();
     let serves_all = listening.is_unspecified() && (listening.is_ipv6() || wanted.is_ipv4());
     let has_address = listening == wanted || serves_all || wanted.is_unspecified() && listening.is_loopback();
     has_address && listener.port() == endpoint.port()

@@ -39,7 +39,8 @@ pub fn in_reading_order<T: Item + 'static>(
     objects: impl Iterator<Item = (Entry, T)>,
 ) -> Box<dyn Iterator<Item = (StoredObject, T)>> {
     // A pack sorts by its first object, not by its random ID, so that the table is filled nearly in order.
-    let (mut first_of_pack, mut sorted) = (BTreeMap::new(), PagedMap::new());
+    let mut first_of_pack = BTreeMap::new();
+    let mut sorted = PagedMap::new();
     for (number, (entry, value)) in objects.enumerate() {
         let place = match names::packed_at(&entry.stored.path) {
             Some(at) => (*first_of_pack.entry(at.pack).or_insert(number), at.offset, number),
@@ -92,11 +93,13 @@ impl StoredObject {
         let Some((own, read)) = &self.shared else { return download::open_stored(archive, &self.entry.stored).await };
         let all = read.bytes.get_or_init(|| read.fetch(archive)).await.clone()?;
 
-        let (start, end) = (own.start - read.range.start, own.end - read.range.start);
+        let start = own.start - read.range.start;
+        let end = own.end - read.range.start;
         if end > all.len() as u64 {
             return Err(Error::damaged(&self.entry.stored.path, "size mismatch"));
         }
-        let (len, bytes) = (end - start, all.slice(start as usize..end as usize));
+        let len = end - start;
+        let bytes = all.slice(start as usize..end as usize);
         let stat = Stat { len, ..Stat::default() };
         Ok(Reading { stat, len, bytes: futures::stream::iter([Ok(bytes)]).boxed() })
     }

@@ -17,7 +17,8 @@ pub(crate) async fn prefetch(bucket: &Bucket, files: Vec<Stored>) -> Bucket {
     let fits = |file: &Stored| room.checked_sub(file.len).map(|left| room = left).is_some();
     let files: Vec<Stored> = files.into_iter().filter(is_wanted).take_while(fits).collect();
 
-    let (memory, mut prefetched) = (Bucket::memory().with_any_name(), bucket.clone());
+    let memory = Bucket::memory().with_any_name();
+    let mut prefetched = bucket.clone();
     if files.len() < 2 {
         return prefetched;
     }

@@ -56,7 +56,8 @@ impl Archive {
 }
 
 async fn probe(bucket: &Bucket, catalog: &Catalog, choice: usize) -> Result<BTreeMap<String, Fault>> {
-    let (mut files, mut found) = (choose_metadata(catalog), BTreeMap::new());
+    let mut files = choose_metadata(catalog);
+    let mut found = BTreeMap::new();
     match choose_objects(bucket, catalog, choice).await {
         Ok(objects) => files.extend(objects),
         Err(error) if error.kind == ErrorKind::IndexDamaged || damage::is_unusable(&error) => {
@@ -113,10 +114,13 @@ async fn choose_objects(bucket: &Bucket, catalog: &Catalog, choice: usize) -> Re
         return Ok(pieces().cloned().collect());
     }
 
-    let (index, line) = (open_lookup(bucket, catalog).sample(choice).await?, catalog.current());
+    let index = open_lookup(bucket, catalog).sample(choice).await?;
+    let line = catalog.current();
     let revision = line.newest_revision().unwrap_or_default();
     let is_needed = |entry: &Entry| entry.is_used_at(line.id, revision);
-    let (mut oldest, mut newest, mut largest) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+    let mut oldest = BTreeMap::new();
+    let mut newest = BTreeMap::new();
+    let mut largest = BTreeMap::new();
     for (number, entry) in index.chosen_entries().filter(is_needed).enumerate() {
         keep_first(&mut oldest, (entry.lived_ms, number), &entry);
         keep_first(&mut newest, Reverse((entry.lived_ms, number)), &entry);

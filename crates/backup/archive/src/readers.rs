@@ -63,7 +63,8 @@ struct Renewal {
 impl ReaderLease {
     /// A lease that holds nothing yet.
     pub(crate) fn new(bucket: &Bucket, nonce: &str) -> Self {
-        let (bucket, nonce) = (bucket.clone(), nonce.to_owned());
+        let bucket = bucket.clone();
+        let nonce = nonce.to_owned();
         Self {
             bucket,
             nonce,
@@ -174,7 +175,8 @@ pub async fn hold_for_recovery(archive: &Archive, point: (TimelineId, Revision),
 /// Writes the leases of [`hold_for_recovery`] again, unless they have ended.
 /// After a failure, the next call is in time, too.
 pub async fn renew_for_recovery(archive: &Archive) {
-    let (bucket, now) = (&archive.bucket, UnixMillis::now());
+    let bucket = &archive.bucket;
+    let now = UnixMillis::now();
     let leases = newest_versions(catalog::list(bucket, FOLDER).await.unwrap_or_default()).into_iter();
     let held = leases.filter(|lease| lease.key.ends_with(OF_RECOVERY) && lease.stat.len > 0);
     let current = held.filter(|lease| modified_at(&lease.stat).is_some_and(|at| now.since(at) < RECOVERY_LEASE_MS));

@@ -54,7 +54,8 @@ impl CurrentIndex {
             return Ok(lookup.clone());
         }
 
-        let (read_at, bucket) = (Instant::now(), &self.files.bucket);
+        let read_at = Instant::now();
+        let bucket = &self.files.bucket;
         let lookup = Arc::new(open_lookup(bucket, &catalog::read_recent(bucket, None).await?.catalog));
         state.lookup = Some((lookup.clone(), read_at));
         Ok(lookup)

@@ -120,7 +120,8 @@ fn create_locked(
 /// Ends the children of killed processes, and removes their directories.
 fn clear_leftovers(folder: &Path) {
     for entry in folder.read_dir().into_iter().flatten().flatten() {
-        let (name, path) = (entry.file_name(), entry.path());
+        let name = entry.file_name();
+        let path = entry.path();
         let rest = PREFIXES.iter().find_map(|prefix| name.to_str()?.strip_prefix(*prefix));
         let Some((owner, random)) = rest.and_then(|rest| rest.split_once('-')) else {
             continue;

@@ -68,7 +68,8 @@ impl Segment {
             return Err(damaged("it exceeds the maximum size"));
         }
         let mut rest = bytes.slice(8..bytes.len() - HASH_LEN);
-        let (version, flags) = (rest.get_u32_le(), rest.get_u32_le());
+        let version = rest.get_u32_le();
+        let flags = rest.get_u32_le();
         if version != VERSION || flags != 0 {
             let cause = format!(
                 "the change-log segment has version {version} and flags {flags:#x}; this version of eyrie reads only \
@@ -80,7 +81,9 @@ impl Segment {
         if Sha256::digest(body).as_slice() != hash {
             return Err(damaged("its hash does not match"));
         }
-        let (first, last, events) = (rest.get_i64_le(), rest.get_i64_le(), rest.get_u64_le());
+        let first = rest.get_i64_le();
+        let last = rest.get_i64_le();
+        let events = rest.get_u64_le();
         let mut previous = [0; 32];
         rest.copy_to_slice(&mut previous);
         let mut revisions: Vec<RevisionChanges> = Vec::new();
@@ -136,8 +139,8 @@ pub(crate) fn len_u32(len: usize) -> u32 {
 }
 
 fn take_revision(rest: &mut Bytes) -> Option<RevisionChanges> {
-    let (revision, received_at) =
-        (Revision(rest.try_get_i64_le().ok()?), UnixMillis::from_unsigned(rest.try_get_u64_le().ok()?));
+    let revision = Revision(rest.try_get_i64_le().ok()?);
+    let received_at = UnixMillis::from_unsigned(rest.try_get_u64_le().ok()?);
     let count = rest.try_get_u32_le().ok()?;
     if count == 0 {
         return None;

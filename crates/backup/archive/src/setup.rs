@@ -80,7 +80,8 @@ impl Setup {
 
         let plain = futures::stream::iter([Ok::<_, Error>(self.to_json())]);
         let sealed = seal(plain, to, Compress::IfItPays, None).await?;
-        let (Encoding { zstd, age }, stored) = (sealed.encoding, content::joined(sealed.bytes).await?);
+        let Encoding { zstd, age } = sealed.encoding;
+        let stored = content::joined(sealed.bytes).await?;
         if stored.len() > SETUP_STORED_LEN_MAX {
             return Err(Error::new(ErrorKind::Config, "Milvus's settings are too large for the archive"));
         }
@@ -127,7 +128,9 @@ impl Setup {
     /// # Errors
     /// As [`Setup::config`], or secrets are missing. The error names all of them.
     pub fn config_for_restore(&self, given: &Config, ask: AskSecret<'_>) -> Result<Config> {
-        let (stored, archive, state) = (self.config()?, &given.archive, given.state.clone());
+        let stored = self.config()?;
+        let archive = &given.archive;
+        let state = given.state.clone();
         let source = SourceSection { endpoints: stored.source.endpoints, ..SourceSection::default() };
         let mut config = Config { source, milvus: stored.milvus, archive: archive.clone(), state, ..Config::default() };
         let Some(section) = &mut config.milvus else { return Ok(config) };

@@ -123,7 +123,8 @@ impl BackupJob {
     /// The source failed, or its data can't be backed up; nothing was written.
     #[boxed]
     pub(crate) async fn read_full(&self) -> Result<FullSnapshot> {
-        let (mut attempt, mut renewed) = (1, false);
+        let mut attempt = 1;
+        let mut renewed = false;
         loop {
             match self.read_full_once().await {
                 // the server may have lost the auth token
@@ -161,7 +162,9 @@ impl BackupJob {
     /// The bucket failed; no record references a partial upload.
     pub(crate) async fn store_full(&self, full: &FullSnapshot, timeline: TimelineId) -> Result<FullTaken> {
         let revision = full.downloaded.revision;
-        let (nonce, of, reporter) = (ids::random_hex(4), full.downloaded.len, self.reporter.clone());
+        let nonce = ids::random_hex(4);
+        let of = full.downloaded.len;
+        let reporter = self.reporter.clone();
         let name = |wrap| names::full(timeline, revision, &nonce, wrap);
         let sent = move |bytes| reporter.report(Event::FullStoring { bytes, of });
         let packed = upload::file(self.bucket(), &self.seal_to, name, full.downloaded.reader()?, sent).await?;

@@ -88,7 +88,8 @@ impl fmt::Display for KeysNeeded {
 
         if self.has_clear_data() {
             let bound = if self.is_exact { "" } else { "up to " };
-            let (files, objects) = (self.clear_files, self.clear_objects);
+            let files = self.clear_files;
+            let objects = self.clear_objects;
             let size = eyrie_text::byte_size(self.clear_object_bytes);
             write!(f, "; not encrypted: {bound}{objects} of its objects ({size}), {files} of its metadata files")?;
         }

@@ -158,7 +158,8 @@ impl Catalog {
     /// The end of the last timeline with collections, if the current one has never had any of them, nor as many.
     fn emptied_store(&self, now: &MilvusSummary) -> Option<SourceLoss> {
         let (line, end) = self.earlier_timelines().find(|(line, _)| most_collections(line) > 0)?;
-        let (before, current) = (line.summary_at(end)?.summary, self.current());
+        let before = line.summary_at(end)?.summary;
+        let current = self.current();
         let is_continued = current.all_summaries().any(|summary| summary.ids.iter().any(|id| before.ids.contains(id)));
         let is_refilled = most_collections(current) > now.collections || now.collections * 2 >= before.collections;
         if is_continued || is_refilled || self.is_acknowledged(line.id, end) {

@@ -101,7 +101,9 @@ pub fn tail(
     nonce: &str,
     wrap: Encoding,
 ) -> Result<StoredPath, Error> {
-    let (first, last, nonce) = (first.0, last.0, word(nonce)?);
+    let first = first.0;
+    let last = last.0;
+    let nonce = word(nonce)?;
     Ok(StoredPath::new(format!("{TAIL}{:04}/{first:016}-{last:016}-{nonce}.tail{}", timeline.0, wrap.ending()))?)
 }
 
@@ -329,7 +331,8 @@ mod tests {
 
     #[test]
     fn files_of_others_in_the_same_folders_are_told_apart() {
-        let (line, wrap) = (TimelineId(1), Encoding { zstd: true, age: true });
+        let line = TimelineId(1);
+        let wrap = Encoding { zstd: true, age: true };
         for own in [
             full(line, Revision(7), "a1", wrap),
             tail(line, Revision(7), Revision(9), "a1", Encoding::default()),

@@ -105,13 +105,15 @@ impl RestoreSteps {
 
     fn metadata(&mut self, target: &RecoveryPoint) {
         let full = &target.full.taken;
-        let (stored, plain) = (full.stored.clone(), full.plain);
+        let stored = full.stored.clone();
+        let plain = full.plain;
         self.read_bytes = self.read_bytes.saturating_add(stored.len);
         self.steps.push(Step::FetchFull { stored, plain, revision: full.revision });
         let mut after = full.revision;
         for piece in &target.tail {
             self.read_bytes = self.read_bytes.saturating_add(piece.stored.len);
-            let (stored, plain) = (piece.stored.clone(), piece.plain);
+            let stored = piece.stored.clone();
+            let plain = piece.plain;
             self.steps.push(Step::ApplyTail { stored, plain, after, stop: target.stop });
             after = after.max(piece.last);
         }

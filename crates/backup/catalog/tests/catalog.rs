@@ -93,7 +93,8 @@ fn replaced_swapped_and_foreign_records_are_named() {
     assert!(archive.read().damage.contains(&Damage::Replaced { seq: Seq(3) }));
 
     archive.files = whole.clone();
-    let (two, three) = (whole[&name(2)].clone(), whole[&name(3)].clone());
+    let two = whole[&name(2)].clone();
+    let three = whole[&name(3)].clone();
     archive.files.insert(name(2), three);
     archive.files.insert(name(3), two);
     let damage = archive.read().damage;
@@ -138,7 +139,9 @@ fn a_past_that_was_rewritten_behind_the_pinned_record_is_noticed() {
     let mut archive = Archive::open();
     archive.full(10);
     archive.cut(11, 20);
-    let (pin, honest, files) = (archive.catalog.head(), archive.catalog.clone(), archive.files.clone());
+    let pin = archive.catalog.head();
+    let honest = archive.catalog.clone();
+    let files = archive.files.clone();
     archive.cut(21, 30);
     archive.checkpoint();
     archive.cut(31, 40);

@@ -239,7 +239,8 @@ fn endings() -> impl Strategy<Value = RecordBody> {
     prop_oneof![
         (any::<(u64, i64, bool)>(), depth(), any::<(u64, u64, u64)>(), vec(damaged, 0..3), vec(one_use(), 0..2))
             .prop_map(|((full, up_to, ok), depth, (files, bytes, took_ms), damaged, unnamed)| {
-                let (full, up_to) = (Seq(full), Revision(up_to));
+                let full = Seq(full);
+                let up_to = Revision(up_to);
                 let addendum = None;
                 RecordBody::Verified(Verified {
                     full,
@@ -255,7 +256,8 @@ fn endings() -> impl Strategy<Value = RecordBody> {
                 })
             }),
         (any::<(u64, i64, bool, u64, u64)>(), words()).prop_map(|((full, revision, ok, rpo_ms, rto_ms), detail)| {
-            let (full, revision) = (Seq(full), Revision(revision));
+            let full = Seq(full);
+            let revision = Revision(revision);
             RecordBody::Drilled(Drilled { full, revision, ok, rpo_ms, rto_ms, detail, turn: None, scope: None })
         }),
         (seqs(), vec(range, 0..3), seqs(), option::of(removed), option::of(any::<u64>()), words()).prop_map(

@@ -107,8 +107,11 @@ fn a_later_change_keeps_the_earlier_removals() {
 /// for the key `new`.
 fn write_one_file_per_period(periods: [&str; 4]) -> (Archive, Index) {
     let [of_full, of_object, of_segment, of_rows] = periods.map(|keys| Encoding { zstd: false, age: !keys.is_empty() });
-    let (mut archive, mut index, revision) = (Archive::open(), Index::new(), Revision(11));
-    let (now, from) = (archive.now, Revision(10));
+    let mut archive = Archive::open();
+    let mut index = Index::new();
+    let revision = Revision(11);
+    let now = archive.now;
+    let from = Revision(10);
 
     archive.write(take_over(&archive, periods[0]));
     let RecordBody::FullTaken(mut full) = full_record(10, now) else { unreachable!() };
@@ -116,12 +119,15 @@ fn write_one_file_per_period(periods: [&str; 4]) -> (Archive, Index) {
     archive.write(RecordBody::FullTaken(full));
 
     archive.write(take_over(&archive, periods[1]));
-    let (source, lived_ms) = (SourcePath::new("object").unwrap(), archive.catalog.lived_at(archive.now));
-    let (file, sha256) = (stored(names::object(&source, of_object).unwrap()), hash("object"));
+    let source = SourcePath::new("object").unwrap();
+    let lived_ms = archive.catalog.lived_at(archive.now);
+    let file = stored(names::object(&source, of_object).unwrap());
+    let sha256 = hash("object");
     let uses = vec![ReferencedRange { timeline: TIMELINE, from: revision, to: Some(revision) }];
     let entry = Entry { source, hash: sha256.into(), stored: file, lived_ms, uses, ..unused_object() };
     index.apply(&[Line::Mirrored(entry)]);
-    let (piece, repaired) = (stored(names::index(Seq(1), "a", Encoding::default()).unwrap()), Vec::new());
+    let piece = stored(names::index(Seq(1), "a", Encoding::default()).unwrap());
+    let repaired = Vec::new();
     let mirrored = ObjectsMirrored { piece, objects: 1, bytes: 1, stored_bytes: 1, mirrored_to: None, repaired };
     archive.write(RecordBody::ObjectsMirrored(mirrored));
 
@@ -131,7 +137,9 @@ fn write_one_file_per_period(periods: [&str; 4]) -> (Archive, Index) {
     archive.write(RecordBody::TailCut(cut));
 
     archive.write(take_over(&archive, periods[3]));
-    let (stored, is_encrypted, head) = (stored(names::rows(TIMELINE, 0, 0, "a").unwrap()), of_rows.age, plain());
+    let stored = stored(names::rows(TIMELINE, 0, 0, "a").unwrap());
+    let is_encrypted = of_rows.age;
+    let head = plain();
     let file =
         RowFile { first: 0, last: 0, oldest_ms: now, before_ms: now, newest_ms: now, is_encrypted, head, stored };
     let log = RowLogStart { began_ms: now, from, queue: "rocksmq".into(), is_streaming: false, lacks_until_ms: None };
@@ -143,8 +151,11 @@ fn write_one_file_per_period(periods: [&str; 4]) -> (Archive, Index) {
 }
 
 fn take_over(archive: &Archive, recipients: &str) -> RecordBody {
-    let (fence, was, why) = (archive.catalog.fence() + 1, archive.writer.clone(), "a test".into());
-    let (sealed_to, accepted) = (list(recipients), Vec::new());
+    let fence = archive.catalog.fence() + 1;
+    let was = archive.writer.clone();
+    let why = "a test".into();
+    let sealed_to = list(recipients);
+    let accepted = Vec::new();
     RecordBody::WriterTookOver(WriterTookOver { fence, was, why, sealed_to, program: None, retention: None, accepted })
 }
 

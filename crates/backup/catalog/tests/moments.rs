@@ -48,7 +48,8 @@ fn revision(archive: &Archive, revision: i64) -> String {
 }
 
 fn progress(archive: &mut Archive, revision: i64, mirrored_to: i64) {
-    let (revision, mirrored_to) = (Revision(revision), Some(Revision(mirrored_to)));
+    let revision = Revision(revision);
+    let mirrored_to = Some(Revision(mirrored_to));
     archive.write(RecordBody::Progress(Progress { revision, mirrored_to, up_to_date_ms: None }));
 }
 
@@ -110,7 +111,8 @@ fn a_time_finds_its_revision() {
     progress(&mut archive, 30, 30);
     let at = |at: i64| ask(&archive, PointInTime::Time(UnixMillis(at)), Scope::Everything);
     let tail = archive.catalog.current().tail.clone();
-    let (one, two) = (&tail[&Revision(11)].segment, &tail[&Revision(21)].segment);
+    let one = &tail[&Revision(11)].segment;
+    let two = &tail[&Revision(21)].segment;
     assert_says!(at(full_at - 1), "oldest_revision", 10);
     assert_eq!(at(full_at), "10: full 10 tail []");
     assert_eq!(at(one.first_at_ms.0 + 1), "one of 11-20: full 10 tail [11-20]");
@@ -125,7 +127,8 @@ fn a_quiet_time_is_known_as_far_as_the_source_was_received() {
     let mut archive = Archive::open();
     archive.full(10);
     archive.cut(11, 20);
-    let (revision, cut_at) = (Revision(20), archive.catalog.current().tail[&Revision(11)].segment.last_at_ms.0);
+    let revision = Revision(20);
+    let cut_at = archive.catalog.current().tail[&Revision(11)].segment.last_at_ms.0;
     let last = "20: full 10 tail [11-20]";
     let progress =
         |at: i64| RecordBody::Progress(Progress { revision, mirrored_to: None, up_to_date_ms: Some(UnixMillis(at)) });
@@ -228,7 +231,8 @@ fn a_damaged_file_breaks_the_span_until_it_is_found_well() {
     let path = archive.catalog.current().tail[&Revision(11)].segment.stored.path.clone();
     let bad = vec![DamagedFile { path, what: "hash differs".into(), uses: Vec::new() }];
     let verified = |damaged: Vec<DamagedFile>| {
-        let (ok, up_to) = (damaged.is_empty(), Revision(40));
+        let ok = damaged.is_empty();
+        let up_to = Revision(40);
         RecordBody::Verified(Verified {
             full,
             up_to,
@@ -453,7 +457,8 @@ fn every_milvus_is_known_with_what_the_archive_has_of_it() {
     };
     // Full snapshots of the first release do not list the Milvus instances.
     archive.full(10);
-    let (all, keys) = (phrase!("keys_and_objects"), phrase!("keys_only"));
+    let all = phrase!("keys_and_objects");
+    let keys = phrase!("keys_only");
     assert_eq!(known(&archive), (format!("by-dev: {all}"), false));
     let at = UnixMillis(0);
     let RecordBody::FullTaken(mut full) = common::full_record(20, at) else { unreachable!() };

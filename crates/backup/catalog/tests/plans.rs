@@ -169,7 +169,8 @@ fn the_index_keeps_one_truth_for_each_object() {
     assert_eq!(index.get("files/a").unwrap().len, 1);
     assert_eq!(index.get("files/b"), None);
 
-    let (timeline, source) = (TimelineId(1), same.clone());
+    let timeline = TimelineId(1);
+    let source = same.clone();
     index.apply(&[Line::Released { source: source.clone(), timeline, to: Revision(8), proof: None }]);
     index.apply(&[Line::Used { source: source.clone(), timeline, from: Revision(20) }]);
     index.apply(&[Line::Used { source: source.clone(), timeline: TimelineId(2), from: Revision(3) }]);
@@ -275,12 +276,14 @@ fn a_sha256_beside_a_blake3_is_optional_and_survives_a_merge() {
 fn a_replica_keeps_its_file_when_a_rebuild_has_changed_the_kind_of_hash() {
     let catalog = Archive::open().catalog;
     let own = entry("files/a", 1, &[]);
-    let (unusable, copied) = (Unusable::new(), eyrie_paged::PagedSet::new());
+    let unusable = Unusable::new();
+    let copied = eyrie_paged::PagedSet::new();
     let scope = ObjectScope { kept: &[], paths: None, unusable: &unusable, copied: &copied };
 
     for (content_sha256, copies) in [(own.sha256(), 0), (Some(hash("other")), 1), (None, 1)] {
         let rebuilt = Entry { hash: eyrie_catalog::HashKind::Blake3.of(b"files/a"), content_sha256, ..own.clone() };
-        let (theirs, ours) = (index(&[rebuilt]), index(std::slice::from_ref(&own)));
+        let theirs = index(&[rebuilt]);
+        let ours = index(std::slice::from_ref(&own));
         let changes = plan_objects((&catalog, &theirs), (&catalog, &ours), scope).unwrap();
         assert_eq!(changes.copies.count(), copies, "{content_sha256:?}");
     }

@@ -225,7 +225,8 @@ fn what_the_store_refuses_to_delete_is_tried_again() {
     archive.write(RecordBody::Swept(DeletionDone { expired, left: Vec::new() }));
     assert_eq!(rest(&archive), None);
     // A full snapshot with an object lock in its record is not deleted.
-    let (oldest, newest) = (archive.catalog.fulls()[0].1.seq, archive.catalog.fulls().last().unwrap().1.seq);
+    let oldest = archive.catalog.fulls()[0].1.seq;
+    let newest = archive.catalog.fulls().last().unwrap().1.seq;
     assert!(oldest < newest);
 }
 

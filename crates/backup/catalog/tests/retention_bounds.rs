@@ -18,7 +18,8 @@ const FIRST: TimelineId = TimelineId(1);
 
 #[test]
 fn an_object_is_needed_exactly_if_a_kept_or_future_revision_references_it() {
-    let (second, current) = (TimelineId(2), TimelineId(3));
+    let second = TimelineId(2);
+    let current = TimelineId(3);
     let kept = [(FIRST, 2, 2), (FIRST, 5, 7), (second, 1, 3), (second, 8, 8), (current, 4, 6)];
     let ranges = kept.map(|(timeline, from, to)| Kept { timeline, from: Revision(from), to: Revision(to) });
     for timeline in [FIRST, second, current] {
@@ -53,7 +54,8 @@ fn a_hold_of_any_revision_keeps_it_and_the_objects_that_only_it_references() {
 #[test]
 fn an_unreferenced_object_stays_while_it_is_young_or_locked() {
     let archive = with_days(Archive::open());
-    let (plan, lived) = (short_plan(&archive), archive.catalog.lived_at(archive.now));
+    let plan = short_plan(&archive);
+    let lived = archive.catalog.lived_at(archive.now);
     let min_age = Period::days(1).millis();
     for (age, lock, count) in [
         (0, None, 0),
@@ -71,7 +73,8 @@ fn an_unreferenced_object_stays_while_it_is_young_or_locked() {
 #[test]
 fn the_newest_version_of_an_object_stays_as_long_as_an_older_one() {
     let plan = short_plan(&with_days(Archive::open()));
-    let (needed, expired) = (|| object(60), || object(1));
+    let needed = || object(60);
+    let expired = || object(1);
     assert_eq!(removed(&plan, vec![needed(), expired()]), 0);
     assert_eq!(removed(&plan, vec![needed(), expired(), expired()]), 1);
     assert_eq!(removed(&plan, vec![expired(), needed()]), 1);
@@ -138,7 +141,9 @@ fn each_point_that_cures_a_loss_stays_until_the_loss_is_accepted() {
     for (base, left, pause_secs) in [(10, 4, 1), (20, 3, 1800), (30, 2, 1), (40, 1, 1), (50, 0, 1)] {
         archive.full(base);
         let times = (archive.now, UnixMillis(archive.now.0 + pause_secs * 1000));
-        let (revision, cause, ended_at_ms) = (Revision(base + 5), Some(Decrease::Dropped), Some(times.1));
+        let revision = Revision(base + 5);
+        let cause = Some(Decrease::Dropped);
+        let ended_at_ms = Some(times.1);
         archive.now = times.1;
         archive.write(RecordBody::TailCut(TailCut {
             segment: segment(FIRST, base + 1, base + 10, times, "a"),
@@ -191,7 +196,8 @@ fn a_snapshot_with_missing_objects_does_not_take_the_place_of_a_complete_one() {
         let mut archive = with_days(Archive::open());
         assert!(!keeps(&plan(&archive.catalog, &policy, archive.now).unwrap(), complete), "{policy}");
 
-        let (from, objects) = (Revision(incomplete), vec![object(incomplete).source]);
+        let from = Revision(incomplete);
+        let objects = vec![object(incomplete).source];
         let hole = HoleFound {
             from,
             to: Some(from),
@@ -213,7 +219,8 @@ fn replaced_files_stay_while_they_are_young_or_their_replacement_is_damaged() {
     let of_tail = archive.merge(61, 70);
     let packs = vec![stored(names::pack(names::PackId(1)))];
     let of_pack = archive.write(RecordBody::Repacked(Repacked { piece: index("a"), packs }));
-    let (piece, up_to) = (index("b"), of_pack);
+    let piece = index("b");
+    let up_to = of_pack;
     let merged = IndexMerged { piece, from: None, is_rebuilt: false, up_to, objects: 0, bytes: 0, stored_bytes: 0 };
     let of_index = archive.write(RecordBody::IndexMerged(merged));
 
@@ -233,13 +240,19 @@ fn replaced_files_stay_while_they_are_young_or_their_replacement_is_damaged() {
 #[test]
 fn all_rows_after_the_newest_restorable_revision_stay() {
     let mut archive = with_days(Archive::open());
-    let (began_ms, from) = (archive.now, Revision(70));
+    let began_ms = archive.now;
+    let from = Revision(70);
     let log = RowLogStart { began_ms, from, queue: "kafka".into(), is_streaming: false, lacks_until_ms: None };
     // the queue is read on, while the change log has a gap
     archive.gap(71);
     for part in 0..5 {
-        let (at_ms, stored) = (archive.now, stored(names::rows(FIRST, part, part, "a").unwrap()));
-        let (first, last, oldest_ms, before_ms, newest_ms) = (part, part, at_ms, began_ms, at_ms);
+        let at_ms = archive.now;
+        let stored = stored(names::rows(FIRST, part, part, "a").unwrap());
+        let first = part;
+        let last = part;
+        let oldest_ms = at_ms;
+        let before_ms = began_ms;
+        let newest_ms = at_ms;
         let file = RowFile { first, last, oldest_ms, before_ms, newest_ms, is_encrypted: false, head: plain(), stored };
         let mark = RowMark { parts: part + 1, revision: Revision(80), checkpoint_ms: at_ms, ..RowMark::default() };
         archive.write(RecordBody::RowsCut(RowsCut { log: log.clone(), file: Some(file), mark }));

@@ -84,7 +84,8 @@ fn revisions_after_a_loss_have_a_gap_and_earlier_ones_have_none() {
 fn a_held_revision_keeps_the_segment_that_says_when_its_rows_end() {
     let mut scene = Scene::new();
     (0..3).for_each(|_| scene.write(false));
-    let (label, revision) = ("kept".parse().unwrap(), scene.periods[0].0);
+    let label = "kept".parse().unwrap();
+    let revision = scene.periods[0].0;
     scene.archive.write(RecordBody::Held(Held { label, timeline: TimelineId(1), revision, until_ms: None }));
     for _ in 0..3 {
         scene.archive.now.0 += 120 * MINUTE;
@@ -136,10 +137,13 @@ fn an_expiry_between_damage_and_its_repair_costs_no_revision_and_no_row() {
 fn merges_and_retention_leave_what_each_kept_revision_needs() {
     let fulls = vec![Rule { every: Period::hours(6), keep: Period::days(2) }];
     let policy = Policy { fulls, keep_last: 1, tail: Period::hours(2), min_age: Period::hours(1), ..Policy::default() };
-    let (mut expired_files, mut merges) = (0, 0);
+    let mut expired_files = 0;
+    let mut merges = 0;
 
     for seed in 0..20 {
-        let (mut scene, mut chance, mut needs) = (Scene::new(), Chance(seed), Vec::new());
+        let mut scene = Scene::new();
+        let mut chance = Chance(seed);
+        let mut needs = Vec::new();
         for _ in 0..200 {
             scene.archive.now.0 += chance.below(9).cast_signed() * MINUTE;
             scene.write(chance.below(12) == 0);
@@ -174,7 +178,8 @@ impl Scene {
     fn new() -> Self {
         let mut archive = Archive::open();
         archive.full(10);
-        let (now, from) = (archive.now, Revision(10));
+        let now = archive.now;
+        let from = Revision(10);
         let channel =
             ChannelMark { name: "dml_0".into(), since_ms: now, id: vec![1], time: None, complete_ms: now, queue: None };
         let mark = RowMark { revision: from, checkpoint_ms: now, channels: vec![channel], ..RowMark::default() };
@@ -185,17 +190,25 @@ impl Scene {
 
     /// Adds a revision, and a part with the writes of its time. With `is_flushed`, its checkpoint follows all earlier ones.
     fn write(&mut self, is_flushed: bool) {
-        let (revision, number, before_ms) = (self.mark.revision.next(), self.mark.parts, self.mark.newest_ms);
+        let revision = self.mark.revision.next();
+        let number = self.mark.parts;
+        let before_ms = self.mark.newest_ms;
         self.archive.cut_mirrored(revision.0, revision.0, Some(revision.0));
         let [began_ms, written_ms, ended_ms] = [0, 400, 900].map(|later| UnixMillis(self.archive.now.0 + later));
 
         let checkpoint_ms = if is_flushed { began_ms } else { self.mark.checkpoint_ms };
-        let (parts, newest_ms, complete_ms, until_ms) = (number + 1, written_ms, ended_ms, ended_ms);
+        let parts = number + 1;
+        let newest_ms = written_ms;
+        let complete_ms = ended_ms;
+        let until_ms = ended_ms;
         self.mark = RowMark { parts, newest_ms, complete_ms, until_ms, revision, checkpoint_ms, ..self.mark.clone() };
         self.periods.push((revision, checkpoint_ms, ended_ms));
 
         let stored = stored(names::rows(TimelineId(1), number, number, "a").unwrap());
-        let (first, last, oldest_ms, head) = (number, number, written_ms, plain());
+        let first = number;
+        let last = number;
+        let oldest_ms = written_ms;
+        let head = plain();
         let file = RowFile { first, last, oldest_ms, before_ms, newest_ms, is_encrypted: false, head, stored };
         let cut = RowsCut { log: self.log.clone(), file: Some(file), mark: self.mark.clone() };
         self.archive.write(RecordBody::RowsCut(cut));
@@ -204,7 +217,8 @@ impl Scene {
     /// Returns whether a merge was due.
     fn merge(&mut self) -> bool {
         let Some(merge) = self.archive.catalog.next_row_merge() else { return false };
-        let (first, last) = (merge.files[0].clone(), merge.files.last().unwrap());
+        let first = merge.files[0].clone();
+        let last = merge.files.last().unwrap();
         let stored = stored(names::rows(TimelineId(1), first.first, last.last, "b").unwrap());
         let file = RowFile { last: last.last, newest_ms: last.newest_ms, stored, ..first };
         self.archive.write(RecordBody::RowsMerged(RowsMerged { log: merge.log, file }));

@@ -100,7 +100,8 @@ impl FollowedArchive {
 
     /// Reads the history, and then each change. For a source without a Milvus, this waits for the first client.
     pub(crate) async fn follow_history(&self, status: &Status) {
-        let (mut known, mut is_wanted) = (self.known.subscribe(), self.is_history_wanted.subscribe());
+        let mut known = self.known.subscribe();
+        let mut is_wanted = self.is_history_wanted.subscribe();
         tokio::select! {
             _ = known.wait_for(|known| known.catalog().is_some_and(has_milvus)) => {}
             _ = is_wanted.wait_for(|is_wanted| *is_wanted) => {}

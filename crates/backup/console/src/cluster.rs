@@ -108,7 +108,8 @@ impl Cluster {
     }
 
     fn record(&self, before: &ClusterView, now: &ClusterView) {
-        let (mut found, at_ms) = (Vec::new(), UnixMillis::now().unsigned());
+        let mut found = Vec::new();
+        let at_ms = UnixMillis::now().unsigned();
         for member in &now.members {
             let earlier = before.members.iter().find(|earlier| earlier.endpoint == member.endpoint);
             found.extend(member.histograms.iter().filter_map(|(of, histogram)| {
@@ -136,7 +137,8 @@ fn quantile(before: &Histogram, now: &Histogram, share: f64) -> Option<f64> {
         return None;
     }
     let at = new.iter().position(|(_, count)| *count >= rank)?;
-    let ((low, below), (high, up_to)) = (at.checked_sub(1).map_or((0.0, 0.0), |at| new[at]), new[at]);
+    let (low, below) = at.checked_sub(1).map_or((0.0, 0.0), |at| new[at]);
+    let (high, up_to) = new[at];
     Some(if high.is_finite() { low + (high - low) * (rank - below) / (up_to - below) } else { low })
 }
 
@@ -147,7 +149,8 @@ mod tests {
     #[test]
     fn quantiles_are_of_new_events_only() {
         let histogram = |counts: [f64; 3]| [1.0, 3.0, f64::INFINITY].into_iter().zip(counts).collect::<Histogram>();
-        let (before, now) = (histogram([900.0; 3]), histogram([900.0, 980.0, 1000.0]));
+        let before = histogram([900.0; 3]);
+        let now = histogram([900.0, 980.0, 1000.0]);
         assert_eq!([0.4, 0.99].map(|share| quantile(&before, &now, share)), [Some(2.0), Some(3.0)]);
         assert_eq!((quantile(&now, &now, 0.5), quantile(&now, &before, 0.5)), (None, None));
     }

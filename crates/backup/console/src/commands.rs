@@ -73,7 +73,8 @@ impl Commands {
         let at = |words| {
             format!("{} --timeline {} --at {moment}{partial}", self.line(words, Some(&point.keys)), point.timeline)
         };
-        let (past, restored) = (format!("past-{name}"), format!("restored-{name}"));
+        let past = format!("past-{name}");
+        let restored = format!("restored-{name}");
         let root = collection.map(|one| format!(" --milvus-root={}", shell_word(&one.root))).unwrap_or_default();
         let open =
             format!("{}{root} --keep {past} --listen-etcd 127.0.0.1:0 --listen-s3 127.0.0.1:0", at("backup open"));

@@ -66,11 +66,13 @@ impl Events {
             self.names.insert(name.clone());
             self.names.get(&name).cloned()
         });
-        let ([kind, action], before_revision) = (entry.what.names(), entry.before_revision.map(|revision| revision.0));
+        let [kind, action] = entry.what.names();
+        let before_revision = entry.before_revision.map(|revision| revision.0);
         let is_large_delete = entry.before_ms.is_some()
             && action == "deleted"
             && entry.what.in_milvus().is_some_and(|event| event.rows >= Some(LARGE_DELETE_ROWS));
-        let (before_time, text) = (entry.before_ms, entry.text.into());
+        let before_time = entry.before_ms;
+        let text = entry.text.into();
         let event =
             Event { at: entry.at, before_revision, before_time, is_large_delete, kind, action, text, collection };
         (self.added, self.row_events) = (self.added + 1, self.row_events + usize::from(event.is_of_rows()));

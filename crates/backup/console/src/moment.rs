@@ -30,7 +30,8 @@ impl Moment {
     /// A point in time of the archive. Without one, the source; or the archive's newest if that does not respond.
     pub(crate) async fn find(shared: &Shared, at: Option<PointInTime>, timeline: Option<TimelineId>) -> Result<Self> {
         let archived = async {
-            let (known, reader) = (shared.archive.known().await, shared.archive.reader());
+            let known = shared.archive.known().await;
+            let reader = shared.archive.reader();
             let point =
                 reader.choose_metadata(known.required_catalog()?, at.unwrap_or(PointInTime::Latest), timeline).await?;
             Ok(Self::Archived(point.hold().await))

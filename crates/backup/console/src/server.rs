@@ -99,7 +99,8 @@ impl Console {
         let router = router.merge(assets::router()).layer(axum::middleware::map_response(assets::secured));
         let views: Vec<Arc<Shared>> = with_key.into_iter().chain([shared.clone()]).collect();
 
-        let (handle, indexed) = (runtime.handle().clone(), views.clone());
+        let handle = runtime.handle().clone();
+        let indexed = views.clone();
         let index = move || {
             handle.block_on(join_all(indexed.iter().map(|view| view.archive.follow_history(&view.monitor.status))))
         };

@@ -7,7 +7,8 @@ use std::net::{Ipv4Addr, TcpListener};
 /// # Errors
 /// No port can be bound.
 pub fn free_ports<const N: usize>() -> std::io::Result<[u16; N]> {
-    let (mut ports, mut bound) = ([0; N], Vec::new());
+    let mut ports = [0; N];
+    let mut bound = Vec::new();
     for port in &mut ports {
         let socket = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         *port = socket.local_addr()?.port();

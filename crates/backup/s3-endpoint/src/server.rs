@@ -57,7 +57,8 @@ pub async fn serve(
     let sites = listener.sites();
     let service = service_fn(move |request: Request<Incoming>| {
         let request = drain_when_dropped(request);
-        let (service, warn) = (service.clone(), warn.clone());
+        let service = service.clone();
+        let warn = warn.clone();
         async move {
             match sites.check(request.uri(), request.headers()) {
                 Ok(()) => {

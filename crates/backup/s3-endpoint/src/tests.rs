@@ -73,7 +73,8 @@ fn open(dir: &Path, keys: &[&str], cache_len: u64) -> (LayeredBucket, Arc<Archiv
 
 /// The bytes that arrive, and whether the stream ends without an error.
 async fn read(bucket: &LayeredBucket, key: &str, range: Range<u64>) -> (Vec<u8>, bool) {
-    let (mut all, content) = (Vec::new(), bucket.read(key, &bucket.get(key).unwrap(), range).await.unwrap());
+    let mut all = Vec::new();
+    let content = bucket.read(key, &bucket.get(key).unwrap(), range).await.unwrap();
     let ended = content.map_ok(|block| all.extend(block)).try_collect::<()>().await;
     (all, ended.is_ok())
 }
@@ -168,8 +169,8 @@ async fn less_is_read_ahead_of_a_fast_origin() {
         }
     }
     for (millis, ahead) in [(200, 4), (20, 1)] {
-        let (dir, origin) =
-            (tempfile::tempdir().unwrap(), Arc::new(Slices(Duration::from_millis(millis), Mutex::new(0))));
+        let dir = tempfile::tempdir().unwrap();
+        let origin = Arc::new(Slices(Duration::from_millis(millis), Mutex::new(0)));
         LayeredBucket::create(dir.path()).unwrap();
         let bucket = LayeredBucket::open(dir.path(), origin.clone(), 1 << 30).unwrap();
         for key in (10..20).map(|n| n.to_string()) {
@@ -208,7 +209,8 @@ async fn changes_survive_a_restart_and_unrecorded_files_do_not() {
 
 #[tokio::test]
 async fn a_file_that_is_moved_in_equals_a_written_object_after_a_restart() {
-    let (dir, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let outside = tempfile::tempdir().unwrap();
     let file = outside.path().join("file");
     std::fs::write(&file, content(0..1_200_000)).unwrap();
     let (bucket, _) = open(dir.path(), &[], 0);
@@ -258,7 +260,8 @@ fn pages_of_any_size_list_each_name_once() {
     let (bucket, _) =
         open(dir.path(), &["a", "p/", "p/a", "p/a/", "p/a/1", "p/a/\u{10ffff}z", "p/a0", "p/b/1", "q"], 0);
     for max in 1..7 {
-        let (mut names, mut next) = (Vec::new(), Some(String::new()));
+        let mut names = Vec::new();
+        let mut next = Some(String::new());
         while let Some(after) = next {
             let page = bucket.overlay.names.read().list("p/", "/", &after, max);
             names.extend(page.objects.into_iter().map(|(key, _)| key).chain(page.prefixes));

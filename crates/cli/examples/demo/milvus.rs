@@ -121,7 +121,9 @@ enum Method {
 impl Api {
     /// Creates the collection with an index, and loads it.
     pub(crate) fn create_collection(&self) -> Result<()> {
-        let (int64, text, float_vector) = (5, 21, 101);
+        let int64 = 5;
+        let text = 21;
+        let float_vector = 101;
         let fields = json!([
             {"name": "id", "data_type": int64, "is_primary_key": true},
             {"name": "name", "data_type": text, "type_params": [{"key": "max_length", "value": "64"}]},

@@ -146,7 +146,8 @@ impl Terminal {
     /// Says where the console is, and waits for Ctrl-C.
     pub(crate) fn run_until_interrupted(&mut self) -> Result<()> {
         let console = self.wait_for("the console", |terminal| find_console(&terminal.path(crate::story::AGENT_LOG)))?;
-        let (folder, programs) = (self.folder.display(), self.programs.display());
+        let folder = self.folder.display();
+        let programs = self.programs.display();
         print(&format!("\nEverything is still running. {console}"))?;
         print(&format!(
             "To type commands in another terminal: cd {folder}; unset EYRIE_CONFIG; PATH={programs}:$PATH"

@@ -83,7 +83,8 @@ fn describe_bucket(bucket: &BucketCost) -> String {
 
 fn describe_traffic(traffic: &Traffic) -> String {
     let Traffic { writes, listings, reads, deletes, sent_bytes, received_bytes } = *traffic;
-    let (sent, received) = (byte_size(sent_bytes), byte_size(received_bytes));
+    let sent = byte_size(sent_bytes);
+    let received = byte_size(received_bytes);
     format!(
         "{writes} PUT, {listings} LIST, {reads} GET or HEAD, {deletes} DELETE; {sent} uploaded, {received} downloaded"
     )

@@ -73,7 +73,8 @@ impl Heal {
             give_up_segments: self.give_up_segment.clone(),
             undo_file: self.undo_file.clone(),
         };
-        let (config, reporter) = (self.settings.with_optional_archive()?, progress.reporter());
+        let config = self.settings.with_optional_archive()?;
+        let reporter = progress.reporter();
         let identities = or_found(identities(&self.identity)?, &config);
         let prepared = heal::prepare(&config, &identities, request, &reporter).await?;
 

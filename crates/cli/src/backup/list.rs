@@ -184,7 +184,8 @@ fn text(archive: &Archive, reading: &Reading, installed: &BTreeMap<TimelineId, I
         let state = replica.position.map(|position| format!("as of {}", moment(position.at_ms.0)));
         page += &format!("  replica of archive {}, {}\n", replica.of, state.as_deref().unwrap_or("not copied yet"));
     }
-    let (format, newest) = (catalog.format(), eyrie_catalog::limits::FORMAT);
+    let format = catalog.format();
+    let newest = eyrie_catalog::limits::FORMAT;
     if format < newest {
         page += &format!(
             "  format {format}; `{migrate}` describes the move to format {newest}\n",

@@ -46,7 +46,8 @@ pub(super) struct Get {
 impl Ls {
     pub(super) async fn run(self) -> Result<i32> {
         let objects = read(&self.point).await?;
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         let reads = self.point.output == Output::Json && !self.no_read;
         let entries = objects.entries().filter(|entry| entry.source.as_str().starts_with(&self.prefix));
         let mut first_failure = None;
@@ -105,7 +106,9 @@ impl Get {
             "sha256": sha256.to_string(), "blake3": entry.hash.hex_if(HashKind::Blake3),
             "timeline": timeline, "revision": revision,
         });
-        let (name, file, size) = (&entry.source, self.to.display(), byte_size(entry.len));
+        let name = &entry.source;
+        let file = self.to.display();
+        let size = byte_size(entry.len);
         let text =
             format!("Saved {name} of revision {revision} to {file} ({size}). The hash matches the archive's record.\n");
         self.point.output.print(&event, &text);

@@ -238,7 +238,8 @@ fn find_producers(remedy: &Remedy) -> &'static [Typed] {
 
 fn list_remedies() -> Vec<Remedy> {
     use Remedy::*;
-    let (point, name) = (point(), || "birds_copy".to_owned());
+    let point = point();
+    let name = || "birds_copy".to_owned();
     let partial = PartialRestore { point, revision: Revision(7), is_bucket_used: true };
     let queue = "kafka://broker:9092".parse().unwrap();
     vec![

@@ -223,7 +223,8 @@ impl Restore {
     }
 
     async fn restore_collections(&self, selection: Selection) -> Exit {
-        let (address, scratch) = (self.milvus.milvus_address.as_deref(), self.scratch.as_deref());
+        let address = self.milvus.milvus_address.as_deref();
+        let scratch = self.scratch.as_deref();
         let opened = self.settings.archive_for_milvus(&self.moment.identity, address, scratch);
         let (config, archive) = opened.or_refuse(self.output)?;
 

@@ -211,7 +211,8 @@ impl Settings {
 
     /// The configuration and the archive; without `key_files`, with the private key that [`or_found`] finds.
     pub(super) fn archive_with(&self, key_files: &[PathBuf]) -> Result<(Config, Archive)> {
-        let (given, config) = (identities(key_files)?, self.config()?);
+        let given = identities(key_files)?;
+        let config = self.config()?;
         let archive = self.open_with_copies(&config, &or_found(given, &config))?;
         Ok((config, archive))
     }

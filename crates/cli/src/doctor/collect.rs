@@ -163,7 +163,8 @@ async fn alarms(first: &Client, config: &Config) -> Option<Vec<(u64, String)>> {
 
 async fn member(config: Config) -> ObservedMember {
     let endpoint = config.endpoints[0].clone();
-    let (tls, local) = (config.tls.clone(), is_local(&endpoint));
+    let tls = config.tls.clone();
+    let local = is_local(&endpoint);
     let (status, got) = tokio::join!(status(config), page(&endpoint, &tls, "/metrics", LIMIT));
     let received_secs = UnixMillis::now().0 as f64 / 1000.0;
     // Without a leader it would only say that.

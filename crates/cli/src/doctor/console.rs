@@ -29,7 +29,8 @@ async fn inspect(config: Arc<Config>, diagnose: bool) -> ClusterView {
     let client = match config.source().and_then(|source| source.client()) {
         Ok(client) => client,
         Err(error) => {
-            let (what, next) = (error.what(), error.next_step());
+            let what = error.what();
+            let next = error.next_step();
             let findings = vec![Finding { severity: "critical".into(), about: "cluster".into(), what, next }];
             return ClusterView { findings, ..ClusterView::default() };
         }
@@ -52,7 +53,8 @@ async fn inspect(config: Arc<Config>, diagnose: bool) -> ClusterView {
 }
 
 fn member(seen: &Observations, member: &ObservedMember) -> MemberView {
-    let (status, metrics) = (member.status.as_ref().ok(), member.metrics.as_ref().ok());
+    let status = member.status.as_ref().ok();
+    let metrics = member.metrics.as_ref().ok();
     let histogram = |(of, names): (_, &[&str])| Some((of, names.iter().find_map(|name| metrics?.histogram(name))?));
     MemberView {
         name: status.map_or_else(|| member.endpoint.clone(), |status| name(seen, status.member)),

@@ -137,7 +137,8 @@ async fn read(client: &Client, span: Span, into: &mut Vec<KeyValue>) -> Option<(
 }
 
 fn request(span: &Span) -> RangeRequest {
-    let (key, range_end) = (span.0.clone().into(), span.1.clone().into());
+    let key = span.0.clone().into();
+    let range_end = span.1.clone().into();
     RangeRequest { key, range_end, serializable: true, ..RangeRequest::default() }
 }
 

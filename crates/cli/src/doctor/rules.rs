@@ -288,7 +288,8 @@ impl Findings<'_> {
         if status.db_bytes < FRAGMENTED_BYTES_MIN || status.db_used_bytes * 2 > status.db_bytes {
             return;
         }
-        let (used, all) = (byte_size(status.db_used_bytes), byte_size(status.db_bytes));
+        let used = byte_size(status.db_used_bytes);
+        let all = byte_size(status.db_bytes);
         let what = format!("The database is fragmented: only {used} of its {all} is in use");
         let then = format!(
             "Defragment one member at a time, because upstream etcd does not respond meanwhile: {}",

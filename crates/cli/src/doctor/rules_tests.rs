@@ -131,7 +131,8 @@ fn each_fault_has_its_finding() {
         (Box::new(|seen| drop(seen.members.pop())), Note, "not-looked-at"),
         (
             Box::new(|seen| {
-                let (root, first) = ("by-dev".into(), "by-dev/meta/datacoord-meta/reshard-task/7".into());
+                let root = "by-dev".into();
+                let first = "by-dev/meta/datacoord-meta/reshard-task/7".into();
                 seen.metadata = Some(metadata(Some(UnsupportedLayout::UnknownKeys { root, count: 1, first })));
             }),
             Warning,

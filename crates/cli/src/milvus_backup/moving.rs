@@ -76,7 +76,8 @@ impl Move {
         for warning in &read.warnings {
             eprintln!("Warning: the target's configuration: {warning}");
         }
-        let (from, mut to) = (&context.settings, read.settings);
+        let from = &context.settings;
+        let mut to = read.settings;
         // Limits and keys apply to the complete command, so they need to be given only once.
         to.bytes_per_sec = to.bytes_per_sec.or(from.bytes_per_sec);
         to.requests_per_sec = to.requests_per_sec.or(from.requests_per_sec);

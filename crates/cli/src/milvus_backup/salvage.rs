@@ -232,7 +232,8 @@ fn planned_page(output: Output, plan: &SalvagePlan, wanted: &Wanted) {
 
     let mut page = format!("would create {} and import {} rows, without duplicates:\n", wanted.name, plan.rows());
     for step in &plan.steps {
-        let (segment, rows) = (step.path.segment, step.rows);
+        let segment = step.path.segment;
+        let rows = step.rows;
         page += &format!("  {rows} rows of segment {segment} into {}, {}\n", step.partition, way(step.way));
     }
     for line in &plan.left_out {
@@ -371,7 +372,8 @@ fn table_of_segments(found: &FoundCollection) -> String {
     for one in &found.segments {
         let keys = one.keys.as_ref().map_or("-".into(), |(a, b)| format!("{} .. {}", short(a), short(b)));
         let times = one.times.map_or("-".into(), |(a, b)| format!("{} .. {}", moment(a), moment(b)));
-        let (partition, segment) = (one.path.partition.to_string(), one.path.segment.to_string());
+        let partition = one.path.partition.to_string();
+        let segment = one.path.segment.to_string();
         let [rows_in, alive, own] = [one.rows, one.alive, one.own].map(|count| count.to_string());
         let size = byte_size(one.len);
         rows.push([partition, segment, one.verdict.word().into(), rows_in, alive, own, size, keys, times]);

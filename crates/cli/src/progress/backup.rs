@@ -14,7 +14,8 @@ use super::{BYTES, Display, ITEMS, Progress};
 /// Returns a reporter whose events are shown in `progress`.
 pub(crate) fn reporter(progress: &Arc<Progress>) -> Reporter {
     super::throttling::show_in(progress);
-    let (progress, state) = (progress.clone(), Mutex::new(State::default()));
+    let progress = progress.clone();
+    let state = Mutex::new(State::default());
     Reporter::new(move |event| {
         if let Some(event) = machine(&event) {
             progress.event(&event);
@@ -52,7 +53,8 @@ impl State {
                     1 => "hash matches the member".into(),
                     n => format!("hash matches {n} members"),
                 };
-                let (keys, size) = (plural(*keys, "key"), byte_size(*stored_len));
+                let keys = plural(*keys, "key");
+                let size = byte_size(*stored_len);
                 progress
                     .line(&format!("full snapshot taken at revision {revision}: {keys}, {size} stored, {compared}"));
             }
@@ -66,7 +68,8 @@ impl State {
             Event::Verifying { files, of_files, bytes, of_bytes } => {
                 let (form, done, total) =
                     if *of_bytes > 0 { (BYTES, *bytes, *of_bytes) } else { (ITEMS, *files, *of_files) };
-                let (bytes, of_bytes) = (byte_size(*bytes), byte_size(*of_bytes));
+                let bytes = byte_size(*bytes);
+                let of_bytes = byte_size(*of_bytes);
                 let message = format!("checked {files} of {of_files} files, {bytes} of {of_bytes} read");
                 progress.partial_step(&message, form, done, total);
             }

@@ -80,7 +80,8 @@ pub(crate) fn parse(text: &str) -> Result<BTreeMap<&str, bool>, ValueError> {
     let mut given = BTreeMap::new();
     for part in text.split(',').filter(|part| !part.is_empty()) {
         let (name, value) = part.split_once('=').ok_or_else(|| ValueError::GateWithoutValue(part.trim().into()))?;
-        let (name, value) = (name.trim(), value.trim());
+        let name = name.trim();
+        let value = value.trim();
         let invalid = |source| ValueError::GateValue { name: name.into(), value: value.into(), source };
         given.insert(name, eyrie_ctl::parse_bool(value).map_err(invalid)?);
     }

@@ -187,7 +187,8 @@ fn nested(
     };
     for (key, value) in map {
         let key = key.to_ascii_lowercase();
-        let (below, full) = (format!("{above}{key}."), format!("{above}{key}"));
+        let below = format!("{above}{key}.");
+        let full = format!("{above}{key}");
         if let Some((_, flag)) = keys.iter().find(|(key, _)| *key == full) {
             match flags::find(flag) {
                 Some(flag) => settings.extend(Setting::read(path, flag, format!("{name}.{full}"), &value)?),

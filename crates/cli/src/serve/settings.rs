@@ -227,7 +227,8 @@ fn initial_cluster(
 /// The URLs of initial-cluster and initial-advertise-peer-urls must be equal or resolve to the same addresses.
 fn same_peers(name: &str, named: &[String], advertised: &[String]) -> Result<(), Stop> {
     let set = |urls: &[String]| urls.iter().cloned().collect::<BTreeSet<_>>();
-    let (named, advertised) = (set(named), set(advertised));
+    let named = set(named);
+    let advertised = set(advertised);
     let resolved = |urls: &BTreeSet<String>| urls.iter().map(|url| resolve(url)).collect::<Option<BTreeSet<_>>>();
     if named == advertised || resolved(&named).is_some_and(|all| resolved(&advertised) == Some(all)) {
         return Ok(());

@@ -431,7 +431,8 @@ fn a_leftover_ca_does_not_admit_clients_that_etcd_rejects() {
 #[test]
 fn no_key_of_a_file_takes_away_what_a_section_of_tls_requires() {
     let given = |text: &str| read("--config-file etcd.yaml", &[], text);
-    let (section, leftovers) = ("client-transport-security: {client-cert-auth: true}\n", "client-cert-auth: false\n");
+    let section = "client-transport-security: {client-cert-auth: true}\n";
+    let leftovers = "client-cert-auth: false\n";
     for text in [[section, leftovers].concat(), [leftovers, section].concat(), section.to_uppercase()] {
         assert_eq!(given(&text).unwrap().get("client-cert-auth"), Some("true"), "{text}");
     }

@@ -66,7 +66,8 @@ pub(super) fn bounds(given: &FlagValues) -> Result<TlsBounds, Stop> {
     if let (Some(min), Some(max)) = (bounds.min, bounds.max)
         && min > max
     {
-        let (min, max) = (text("tls-min-version"), text("tls-max-version"));
+        let min = text("tls-min-version");
+        let max = text("tls-max-version");
         return Err(Stop::verify(format!("min version ({min}) is greater than max version ({max})")));
     }
     if bounds.min == Some(TlsVersion::Tls13) && !bounds.cipher_suites.is_empty() {

@@ -51,13 +51,16 @@ pub(super) struct Backup {
 impl Settings {
     /// Applies the flags to the file of an earlier run, or to the defaults. Writes nothing.
     pub(super) fn of(options: &Options) -> Result<Self, Failure> {
-        let (data, file) = (std::path::absolute(&options.data)?, options.data.join(FILE));
-        let (mut old, mut earlier) = (Value::Null, None);
+        let data = std::path::absolute(&options.data)?;
+        let file = options.data.join(FILE);
+        let mut old = Value::Null;
+        let mut earlier = None;
         if file.exists() {
             earlier = Some(crate::config::read(&file)?);
             old = yaml_serde::from_str(&eyrie_text::read(&file)?)?;
         }
-        let (mut new, within) = (old.clone(), |name: &str| Value::from(data.join(name).to_string_lossy()));
+        let mut new = old.clone();
+        let within = |name: &str| Value::from(data.join(name).to_string_lossy());
         new["source"]["endpoints"] = vec![format!("127.0.0.1:{}", options.port)].into();
         // also when the directory was moved or copied
         if earlier.as_ref().is_none_or(has_default_places) {
@@ -108,9 +111,11 @@ impl Settings {
         let listen = &mut self.config.agent.listen;
         *listen = choose_address(*listen).unwrap_or(*listen);
 
-        let (config, file) = (self.config.clone(), self.file.clone());
-        let ((started, result), (running, ended), (stop, stopped)) =
-            (sync_channel(1), sync_channel(0), oneshot::channel());
+        let config = self.config.clone();
+        let file = self.file.clone();
+        let (started, result) = sync_channel(1);
+        let (running, ended) = sync_channel(0);
+        let (stop, stopped) = oneshot::channel();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         threads::configure("backup").spawn(move || {
             let _running = running;

@@ -122,7 +122,8 @@ fn store_config(options: &Options, store: PathBuf) -> Config {
 }
 
 fn greeting(program: &str, options: &Options, continued: bool, backup: Option<&Result<Backup, Failure>>) -> String {
-    let (Options { port, data, .. }, at) = (options, endpoint(options.port));
+    let Options { port, data, .. } = options;
+    let at = endpoint(options.port);
     let state = if continued { "using the existing data" } else { "new and empty" };
     let history = match options.keep_revisions {
         0 => "keeps all history".into(),

@@ -17,7 +17,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// # Errors
 /// The last error of `open`.
 pub(super) fn wait<T>(parsed: &Parsed, open: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
-    let (timeout, began) = (parsed.duration("timeout"), Instant::now());
+    let timeout = parsed.duration("timeout");
+    let began = Instant::now();
     let mut waits = false;
     loop {
         match open() {

@@ -39,7 +39,8 @@ pub(super) fn run(parsed: &Parsed) -> CommandResult {
     if format == Format::Protobuf {
         return format.print(&[]);
     }
-    let (from, to) = (&parsed.text("from"), &parsed.text("data-dir"));
+    let from = &parsed.text("from");
+    let to = &parsed.text("data-dir");
     let optional = |name: &str| Some(parsed.text(name)).filter(|text| !text.is_empty());
     let from_wal_dir = optional("from-wal-dir");
     let open = || EtcdDir::open(Path::new(from), from_wal_dir.as_deref().map(Path::new));
@@ -64,7 +65,8 @@ pub(super) fn run(parsed: &Parsed) -> CommandResult {
     if source.auth_enabled().map_err(Failure::error)? {
         zap::line("warn", PLACE, super::restore::AUTH_WARNING, &[]);
     }
-    let (wal_dir, name) = (optional("wal-dir"), optional("name"));
+    let wal_dir = optional("wal-dir");
+    let name = optional("name");
     let adopted = while_writing(file_len(&Path::new(from).join("member/snap/db")), || {
         source.import(Path::new(to), wal_dir.as_deref().map(Path::new), name.as_deref())
     });

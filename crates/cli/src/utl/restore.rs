@@ -78,7 +78,8 @@ fn one_member(parsed: &Parsed, name: &str, advertised: &str, data_dir: &str, wal
     ];
     zap::line("info", PLACE, "restoring snapshot", &fields);
 
-    let (cluster, member) = (bootstrap.cluster, bootstrap.me);
+    let cluster = bootstrap.cluster;
+    let member = bootstrap.me;
     let added: Vec<_> = bootstrap.members.iter().map(|m| (m.id, m.peer_urls.clone())).collect();
     let target = RestoreTarget {
         data_dir: Path::new(data_dir),

@@ -13,7 +13,8 @@ const ETCD: [&str; 6] = ["kv.proto", "auth.proto", "rpc.proto", "v3lock.proto", 
 #[test]
 fn generated_code_is_up_to_date() {
     let crate_dir = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let (proto, committed) = (crate_dir.join("proto"), crate_dir.join("src/generated"));
+    let proto = crate_dir.join("proto");
+    let committed = crate_dir.join("src/generated");
     let dir = tempfile::tempdir().unwrap();
     let configure = || tonic_prost_build::configure().bytes(".").out_dir(dir.path());
     let etcd = protox::compile(ETCD, [&proto]).unwrap();

@@ -60,7 +60,8 @@ impl Kv for Server {
         self.pages.fetch_add(1, Ordering::Relaxed);
         let request = request.into_inner();
         let mut kvs = self.found(&request)?;
-        let (count, limit) = (kvs.len(), request.limit as usize);
+        let count = kvs.len();
+        let limit = request.limit as usize;
         kvs.truncate(limit);
         let header = Some(pb::ResponseHeader { revision: REVISION, ..Default::default() });
         Ok(Response::new(RangeResponse { header, more: count > limit, count: count as i64, kvs }))

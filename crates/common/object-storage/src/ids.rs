@@ -32,7 +32,9 @@ pub fn writer_id() -> WriterId {
 /// Returns the host name and process ID of a writer.
 pub fn host_and_pid(writer: &WriterId) -> Option<(&str, u32)> {
     let mut parts = writer.as_str().split(':');
-    let (host, pid, _) = (parts.next()?, parts.next()?, parts.next()?);
+    let host = parts.next()?;
+    let pid = parts.next()?;
+    let _ = parts.next()?;
     Some((host, pid.parse().ok()?))
 }
 

@@ -95,7 +95,8 @@ impl BucketUrl {
             return Ok(Self::File(PathBuf::from(rest)));
         }
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
-        let (bucket, prefix) = (bucket.to_owned(), prefix.trim_matches('/').to_owned());
+        let bucket = bucket.to_owned();
+        let prefix = prefix.trim_matches('/').to_owned();
         if bucket.is_empty() || bucket.contains(['?', '#', ' ', '\\', ':']) {
             return Err(wrong("the bucket name is missing or not valid"));
         }

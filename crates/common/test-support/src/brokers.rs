@@ -165,7 +165,9 @@ impl Broker {
     /// The settings of one of several nodes of Kafka, each of which is a controller too. Every topic is on all of them.
     pub fn join_kafka_cluster(&self, nodes: &[Self]) -> Vec<String> {
         let voters: Vec<String> = nodes.iter().map(|node| format!("{0}@127.0.0.1:{0}", node.ports[1])).collect();
-        let (id, voters, count) = (self.ports[1], voters.join(","), nodes.len());
+        let id = self.ports[1];
+        let voters = voters.join(",");
+        let count = nodes.len();
         split_settings(&format!(
             "node.id={id} controller.quorum.voters={voters} default.replication.factor={count} min.insync.replicas=2 \
              offsets.topic.replication.factor={count}"
@@ -203,7 +205,8 @@ impl Broker {
     /// The beginning of a command that runs one of its classes.
     pub fn java_command(&self) -> Result<String> {
         let jars = self.product.fetch().map_err(|error| Error::other(format!("{error:#}")))?;
-        let (jars, dir) = (jars.display(), self.dir.display());
+        let jars = jars.display();
+        let dir = self.dir.display();
         let (_, logger, version) = LOGGER;
         let files = format!("-Djdk.net.hosts.file='{dir}/hosts' -Djava.io.tmpdir='{dir}'");
         Ok(format!("{JAVA} {files} -cp '{jars}/{logger}-{version}.jar:{jars}/*'"))

@@ -78,13 +78,16 @@ impl Drop for Relay {
 }
 
 fn connect(client: TcpStream, server: SocketAddr, round_trip: Duration, state: Arc<State>) -> Result<()> {
-    let (server, established) = (TcpStream::connect(server)?, Instant::now() + round_trip);
+    let server = TcpStream::connect(server)?;
+    let established = Instant::now() + round_trip;
     let delay = round_trip / 2;
     // the place of this connection's request in its chain
     let place = Arc::new(AtomicU64::new(0));
     let is_answered = Arc::new(AtomicBool::new(true));
 
-    let (asked, was_answered, counts) = (place.clone(), is_answered.clone(), state.clone());
+    let asked = place.clone();
+    let was_answered = is_answered.clone();
+    let counts = state.clone();
     let on_request = move || {
         counts.requests.fetch_add(u64::from(was_answered.swap(false, Ordering::Relaxed)), Ordering::Relaxed);
         asked.store(counts.round_trips.load(Ordering::Relaxed) + 1, Ordering::Relaxed);

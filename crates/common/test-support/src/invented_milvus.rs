@@ -74,7 +74,8 @@ impl InventedMilvus {
 
         // all logs end with a tick of the same time
         for number in 0..(count.div_ceil(CHANNELS) + 1) * CHANNELS {
-            let (channel, entry) = (number % CHANNELS, TICKS + 2 + number / CHANNELS);
+            let channel = number % CHANNELS;
+            let entry = TICKS + 2 + number / CHANNELS;
             if number < count {
                 let mut column = vec![0; len];
                 random.read_exact(&mut column)?;
@@ -96,7 +97,8 @@ impl InventedMilvus {
         self.add_insert(channel, TICKS, vec![7; ROWS_LEN]);
         self.add_tick(channel, TICKS + 1);
 
-        let (name, log_id) = (name_channel(channel), channel + 1);
+        let name = name_channel(channel);
+        let log_id = channel + 1;
         self.put(&format!("woodpecker/logs/{name}"), Message::default().number(1, log_id));
         self.put(&format!("woodpecker/logs/{name}/segments/0"), Message::default().number(2, 1));
         let info = Message::default().bytes(1, name.as_str()).number(2, 2);
@@ -128,7 +130,9 @@ impl InventedMilvus {
     }
 
     fn add_collection(&mut self, id: u64, is_flushed: bool) {
-        let (physical, partition, created) = (name_channel(id % CHANNELS), id * 10, self.time(0));
+        let physical = name_channel(id % CHANNELS);
+        let partition = id * 10;
+        let created = self.time(0);
         let shard = format!("{physical}_{id}v0");
         let entry = 1 + (id - FIRST_COLLECTION) / CHANNELS % (TICKS - 1);
         let position = Message::default().bytes(1, shard.as_str()).bytes(2, Message::default().number(2, entry));
@@ -144,7 +148,8 @@ impl InventedMilvus {
             return;
         }
 
-        let (segment, log) = (partition + 2, partition + 3);
+        let segment = partition + 2;
+        let log = partition + 3;
         let place = format!("{id}/{partition}/{segment}");
         let info = Message::default().number(1, segment).number(2, id).number(3, partition).bytes(4, shard);
         let info = info.number(5, 10).number(6, 4).bytes(9, position.clone()).bytes(10, position).number(20, 2);
@@ -221,7 +226,8 @@ fn name_channel(number: u64) -> String {
 }
 
 fn encode_message(kind: &str, time: u64, header: &[u8], payload: &[u8]) -> Vec<u8> {
-    let (time, header) = (encode_base36(time), STANDARD.encode(header));
+    let time = encode_base36(time);
+    let header = STANDARD.encode(header);
     let mut message = Message::default().bytes(1, payload);
     for (name, value) in [("_v", "1"), ("_t", kind), ("_tt", time.as_str()), ("_h", header.as_str())] {
         message = message.bytes(2, Message::default().bytes(1, name).bytes(2, value));

@@ -97,7 +97,8 @@ impl ObjectServer {
         fs::write(dir.join("access-key"), ACCESS_KEY)?;
         fs::write(dir.join("secret-key"), SECRET_KEY)?;
 
-        let (port, log) = (ports::free()?, File::create(dir.join("log"))?);
+        let port = ports::free()?;
+        let log = File::create(dir.join("log"))?;
         let mut command = Command::new(program);
         command.args(product.arguments(port)?.split_whitespace()).current_dir(dir).env("HOME", dir);
         command.envs([("MINIO_ROOT_USER", ACCESS_KEY), ("MINIO_ROOT_PASSWORD", SECRET_KEY)]);

@@ -64,7 +64,8 @@ fn utf16(bytes: &[u8], order: fn([u8; 2]) -> u16) -> Result<String, Flaw> {
 fn utf16_without_mark(bytes: &[u8]) -> Option<fn([u8; 2]) -> u16> {
     let (pairs, rest) = bytes.as_chunks::<2>();
     let zeros = |half: usize| pairs.iter().filter(|pair| pair[half] == 0).count();
-    let (first, second) = (zeros(0), zeros(1));
+    let first = zeros(0);
+    let second = zeros(1);
     let most = pairs.len().div_ceil(2);
     match (first, second) {
         _ if !rest.is_empty() => None,

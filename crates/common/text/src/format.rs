@@ -9,7 +9,8 @@ pub fn byte_size(bytes: impl TryInto<u64>) -> String {
     if bytes < 1024 {
         return format!("{bytes} B");
     }
-    let (mut size, mut unit) = (bytes as f64 / 1024.0, 0);
+    let mut size = bytes as f64 / 1024.0;
+    let mut unit = 0;
     // From this value on, two decimals would be rounded to 1024.00.
     while size >= 1023.995 && unit + 1 < UNITS.len() {
         size /= 1024.0;
@@ -34,7 +35,8 @@ pub const ROW_RANGES_NOTE: &str =
 
 /// A count that may be known only within a range: `3`, `8 to 9`, or `at most 9` if the lower end would tell nothing.
 pub fn count_range(count: &std::ops::RangeInclusive<u64>, write: impl Fn(u64) -> String) -> String {
-    let (least, most) = (*count.start(), *count.end());
+    let least = *count.start();
+    let most = *count.end();
     if least == most {
         write(most)
     } else if least < most.div_ceil(2) {
@@ -106,7 +108,8 @@ pub(crate) fn is_unprintable(letter: char) -> bool {
 
 /// Quotes a word for bash and zsh, if that is needed. The result is [`printable`].
 pub fn shell_word(word: impl AsRef<[u8]>) -> String {
-    let (word, shown) = (word.as_ref(), printable(&word));
+    let shown = printable(&word);
+    let word = word.as_ref();
     if !word.is_empty() && word.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-_./:,@+".contains(byte)) {
         shown
     } else if shown.as_bytes() == word {

@@ -171,7 +171,8 @@ impl Tls {
 
 /// Reads the client's certificate chain and its key.
 pub fn identity(cert: &str, key: &str) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), TlsFileError> {
-    let (cert_text, key_text) = (read(cert)?, read(key)?);
+    let cert_text = read(cert)?;
+    let key_text = read(key)?;
     let chain = certificates(&cert_text).ok_or_else(|| TlsFileError::NoCertificate(cert.into()))?;
     let key =
         PrivateKeyDer::from_pem_slice(&key_text).map_err(|source| TlsFileError::NoKey { path: key.into(), source })?;

@@ -187,7 +187,8 @@ impl Milvus {
         receive: &mut (dyn FnMut(Bytes) -> std::result::Result<pb::Status, Status> + Send),
     ) -> Result<()> {
         let began = tokio::time::Instant::now();
-        let (mut attempt, mut backoff) = (1, Backoff::new(MILVUS_PAUSE_FIRST, MILVUS_PAUSE_MAX));
+        let mut attempt = 1;
+        let mut backoff = Backoff::new(MILVUS_PAUSE_FIRST, MILVUS_PAUSE_MAX);
         loop {
             let mut asked = Request::new(request.clone());
             if let Some(login) = &self.login {

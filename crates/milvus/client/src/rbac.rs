@@ -123,7 +123,8 @@ pub async fn restore(milvus: &Milvus, wanted: &RbacMeta, reporter: &Reporter) ->
         let has = there.users.iter().find(|other| other.user == user.user);
         user.roles.retain(|role| !has.is_some_and(|has| has.roles.contains(role)));
         for role in &user.roles {
-            let (username, role_name) = (user.user.clone(), role.name.clone());
+            let username = user.user.clone();
+            let role_name = role.name.clone();
             let given = milvus.operate_user_role(pb::OperateUserRoleRequest { username, role_name, r#type: 0 }).await;
             given.map_err(|failure| failure.context(format!("role {} of {}", role.name, user.user)))?;
         }

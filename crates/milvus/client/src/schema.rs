@@ -178,7 +178,8 @@ fn function_back(function: &meta::FunctionSchema) -> pb::FunctionSchema {
 
 /// Describes the first reason why a collection cannot take the rows of a backup. Fields are matched by name.
 pub fn difference(backup: &meta::CollectionSchema, found: &meta::CollectionSchema) -> Option<String> {
-    let (stored, existing) = (backup.list_stored_fields(), found.list_stored_fields());
+    let stored = backup.list_stored_fields();
+    let existing = found.list_stored_fields();
     for field in &stored {
         match existing.iter().find(|other| other.name == field.name) {
             None if field.is_dynamic => return Some("only the backup has dynamic fields enabled".into()),

@@ -68,8 +68,11 @@ pub fn unless_invalid<T>(check: &str, outcome: Result<T>, not_done: &mut Vec<Str
 /// Milvus is not ready.
 #[boxed]
 pub async fn connect(address: SocketAddr, login: Option<(String, Secret)>) -> Result<Milvus> {
-    let ((user, password), (ca, server_name, identity, rest, management)) = (login.unzip(), Default::default());
-    let (address, port, tls) = (address.ip().to_string(), address.port(), Tls::Disabled);
+    let (user, password) = login.unzip();
+    let (ca, server_name, identity, rest, management) = Default::default();
+    let port = address.port();
+    let address = address.ip().to_string();
+    let tls = Tls::Disabled;
     let settings = MilvusSettings { address, port, user, password, tls, ca, server_name, identity, rest, management };
     connect_ready(&settings).await
 }

@@ -34,7 +34,8 @@ fn the_remedy_of_any_lost_file_ends_the_damage_and_only_rows_or_their_statistics
         fixture.objects.remove(&object.path);
         let damaged = damage(&fixture, &fixture.objects);
         let segment = &damaged[0].segments[0];
-        let (file, roots) = (&segment.files[0], instance(&fixture).layout.roots);
+        let file = &segment.files[0];
+        let roots = instance(&fixture).layout.roots;
         let remedy = remedy::choose(segment, &[file])[0].0;
         assert_eq!(damaged[0].cannot_load, remedy != Remedy::ForgetStatistics);
 

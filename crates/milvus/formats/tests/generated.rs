@@ -16,7 +16,8 @@ fn generated_code_is_up_to_date() {
         .out_dir(dir.path())
         .compile_fds(descriptors)
         .unwrap();
-    let (new, committed) = (dir.path().join("meta.rs"), crate_dir.join("src/generated/meta.rs"));
+    let new = dir.path().join("meta.rs");
+    let committed = crate_dir.join("src/generated/meta.rs");
     if std::env::var_os("EYRIE_BLESS").is_some() {
         fs::copy(&new, &committed).unwrap();
     }

@@ -133,7 +133,8 @@ fn a_commit_that_cannot_be_applied_is_reported_and_does_not_block_a_kept_queue()
 #[test]
 fn readers_of_rows_get_both_shards_of_a_half_finished_commit() {
     let keys = format!("{}\n{}", import(COMMITTING, "36:150", HIDDEN), task("45", "2:5 4:{3:150} 4:{3:151}"));
-    let (fixture, roots) = (fixture(&keys), Roots::new("a"));
+    let fixture = fixture(&keys);
+    let roots = Roots::new("a");
     let catalog = Catalog::read(&roots, fixture.pairs());
     let mut segments = StoredSegments::default();
     for (key, value) in fixture.pairs() {
@@ -248,7 +249,8 @@ fn describe(kind: &str, channel: &str, header: &str) -> Properties {
 }
 
 fn replay_of(keys: &str) -> Replay {
-    let (fixture, roots) = (fixture(keys), Roots::new("a"));
+    let fixture = fixture(keys);
+    let roots = Roots::new("a");
     let mut replay = Replay::new(&roots, fixture.pairs(), LogPositions::read(&roots, fixture.pairs()).shards);
     replay.end_at(HybridTs(200));
     replay

@@ -35,7 +35,8 @@ mod rows {
         }
         let rows: Vec<u64> = segments.iter().map(|segment| segment.rows.len() as u64).collect();
         let choice = SegmentOrder::of(&tally, &rows);
-        let (mut taken, mut sum) = (Vec::new(), KeyChecksum::default());
+        let mut taken = Vec::new();
+        let mut sum = KeyChecksum::default();
         for nth in 0..of {
             sum.and(census(segments, KeyPartition { nth, of }).kept(&choice, |segment, place| {
                 let (key, at) = segments[segment as usize].rows[place as usize];

@@ -33,7 +33,8 @@ by-dev/meta/datacoord-meta/s/10/20/30 = 1:30 2:10 3:20 6:2 7:5000 10:{{4:{}}}
         100 << 18,
         150 << 18
     );
-    let (fixture, roots) = (Fixture::parse("wal", &text), Roots::new("by-dev"));
+    let fixture = Fixture::parse("wal", &text);
+    let roots = Roots::new("by-dev");
     let mut replay = Replay::new(&roots, fixture.pairs(), LogPositions::read(&roots, fixture.pairs()).shards);
     replay.end_at(HybridTs::last_of_unix_ms(until_ms));
     replay
@@ -101,7 +102,8 @@ by-dev/meta/datacoord-meta/s/10/20/40 = 1:40 2:10 3:20 4:"dml_0_10v0" 6:4 20:1
             first_ms << 18,
             150 << 18
         );
-        let (fixture, roots) = (Fixture::parse("wal", &text), Roots::new("by-dev"));
+        let fixture = Fixture::parse("wal", &text);
+        let roots = Roots::new("by-dev");
         let mut replay = Replay::new(&roots, fixture.pairs(), LogPositions::read(&roots, fixture.pairs()).shards);
         replay.end_at(HybridTs::last_of_unix_ms(200));
 
@@ -124,7 +126,9 @@ by-dev/meta/datacoord-meta/s/10/20/40 = 1:40 2:10 3:20 4:"dml_0_10v0" 6:4 20:1
 fn flushed_deletes_do_not_hide_their_own_replay_from_rows_that_follow_the_binlogs() {
     // Segment 30 has binlogs up to 100 ms. L0 segments 40 and 42 have a delete of 150 ms and of 170 ms.
     let find_superseded = |segment: u64, insert_ms: u64| {
-        let (checkpoint, first, second) = (100 << 18, 150 << 18, 170 << 18);
+        let checkpoint = 100 << 18;
+        let first = 150 << 18;
+        let second = 170 << 18;
         let text = format!(
             r#"
 by-dev/meta/root-coord/database/collection-info/1/10 = 1:10 2:{{1:"birds"}} 7:"dml_0_10v0" 15:1
@@ -137,7 +141,8 @@ by-dev/meta/datacoord-meta/deltalog/10/-1/42/100 = 1:100 2:{{1:1 2:{second} 3:{s
 by-dev/meta/datacoord-meta/s/10/-1/42 = 1:42 2:10 3:-1 4:"dml_0_10v0" 6:4 20:1
 "#
         );
-        let (fixture, roots) = (Fixture::parse("wal", &text), Roots::new("by-dev"));
+        let fixture = Fixture::parse("wal", &text);
+        let roots = Roots::new("by-dev");
         let mut replay = Replay::new(&roots, fixture.pairs(), LogPositions::read(&roots, fixture.pairs()).shards);
         replay.end_at(HybridTs::last_of_unix_ms(200));
         for payload in [insert(insert_ms, (20, segment), 1), delete(150, 1), delete(170, 2)] {
@@ -168,7 +173,8 @@ by-dev/meta/datacoord-meta/deltalog/10/21/42/100 = 1:100 2:{{1:1 2:{flushed} 3:{
 by-dev/meta/datacoord-meta/s/10/21/42 = 1:42 2:10 3:21 4:"dml_0_10v0" 6:4 20:1
 "#
         );
-        let (fixture, roots) = (Fixture::parse("wal", &text), Roots::new("by-dev"));
+        let fixture = Fixture::parse("wal", &text);
+        let roots = Roots::new("by-dev");
         let mut replay = Replay::new(&roots, fixture.pairs(), LogPositions::read(&roots, fixture.pairs()).shards);
         replay.end_at(HybridTs::last_of_unix_ms(200));
 
@@ -188,7 +194,9 @@ by-dev/meta/datacoord-meta/s/10/21/42 = 1:42 2:10 3:21 4:"dml_0_10v0" 6:4 20:1
 fn compacted_deletes_hide_older_ones_of_their_partition() {
     // Segment 30 of partition 20 has got deletes up to 90 ms. L0 segment 40 has one delete.
     let is_hidden = |partition: u64, flushed_ms: u64| {
-        let (checkpoint, compacted, flushed) = (100 << 18, 90 << 18, flushed_ms << 18);
+        let checkpoint = 100 << 18;
+        let compacted = 90 << 18;
+        let flushed = flushed_ms << 18;
         let text = format!(
             r#"
 by-dev/meta/root-coord/database/collection-info/1/10 = 1:10 2:{{1:"birds"}} 7:"dml_0_10v0" 15:1
@@ -199,7 +207,8 @@ by-dev/meta/datacoord-meta/deltalog/10/{partition}/40/100 = 1:100 2:{{1:1 2:{flu
 by-dev/meta/datacoord-meta/s/10/{partition}/40 = 1:40 2:10 3:{partition} 4:"dml_0_10v0" 6:4 20:1
 "#
         );
-        let (fixture, roots) = (Fixture::parse("wal", &text), Roots::new("by-dev"));
+        let fixture = Fixture::parse("wal", &text);
+        let roots = Roots::new("by-dev");
         let replay = Replay::new(&roots, fixture.pairs(), LogPositions::read(&roots, fixture.pairs()).shards);
         !replay.hidden_deletes().collections.is_empty()
     };
@@ -291,7 +300,8 @@ fn only_an_insert_with_a_later_partition_or_field_is_beyond_the_keys() {
 
 #[test]
 fn an_applied_truncate_removes_only_the_earlier_rows_of_its_collection() {
-    let (earlier, later) = (110 << 18, 160 << 18);
+    let earlier = 110 << 18;
+    let later = 160 << 18;
     let mut replay = replay_with(&format!(
         r#"
 by-dev/meta/datacoord-meta/s/10/20/30 = 1:30 2:10 3:20 4:"dml_0_10v0" 6:4 9:{{4:{earlier}}}
@@ -329,9 +339,15 @@ by-dev/meta/datacoord-meta/s/10/-1/40 = 1:40 2:10 3:-1 6:4 20:1
 
 #[test]
 fn a_shard_ends_at_a_later_change_unless_that_has_reached_all_shards_and_writes_follow_it() {
-    let (a, b, coordinator) = ("dml_0_11v0", "dml_1_11v1", "dml_0_vcchan");
-    let (write, cut, finished) = (None, Some((TRUNCATE, 1)), Some((TRUNCATE, 9)));
-    let (part, load, unknown) = (Some((DROP_PARTITION, 2)), Some(("14", 3)), Some(("99", 4)));
+    let a = "dml_0_11v0";
+    let b = "dml_1_11v1";
+    let coordinator = "dml_0_vcchan";
+    let write = None;
+    let cut = Some((TRUNCATE, 1));
+    let finished = Some((TRUNCATE, 9));
+    let part = Some((DROP_PARTITION, 2));
+    let load = Some(("14", 3));
+    let unknown = Some(("99", 4));
 
     // the messages; then the replayed writes, the number of applied changes, and that of changes that are left out
     let cases: &[(&[Step], (&[u64], usize, usize))] = &[
@@ -417,7 +433,8 @@ by-dev/meta/datacoord-meta/channel-cp/dml_0_10v0 = 2:x0100000000000000 4:{}
 "#,
         100 << 18
     );
-    let (fixture, roots) = (Fixture::parse("wal", &text), Roots::new("by-dev"));
+    let fixture = Fixture::parse("wal", &text);
+    let roots = Roots::new("by-dev");
     let mut replay = Replay::new(&roots, fixture.pairs(), LogPositions::read(&roots, fixture.pairs()).shards);
     replay.end_at(HybridTs::last_of_unix_ms(200));
     replay
@@ -436,7 +453,8 @@ fn apply_broadcast(replay: &mut Replay, at_ms: u64, kind: &str, header: &str) {
 
 /// The changes of collection 11 that the replay lacks, and the times of the deletes that it takes.
 fn follow(replay: &Replay, steps: &[Step]) -> (LaterChanges, Vec<u64>) {
-    let (mut changes, mut writes) = (LaterChanges::default(), Vec::new());
+    let mut changes = LaterChanges::default();
+    let mut writes = Vec::new();
     for &(broadcast, channel, at_ms) in steps {
         let physical = &channel[..CHANNEL.len()];
         if let Some((kind, id)) = broadcast {
@@ -468,7 +486,8 @@ fn streaming(at_ms: u64, body: Body) -> LogMessage<'static> {
 }
 
 fn insert(at_ms: u64, (partition, segment): (u64, u64), key: u64) -> Vec<u8> {
-    let (time, column) = (at_ms << 18, format!("{{3:{{3:{{1:x{key:02x}}}}} 5:100}}"));
+    let time = at_ms << 18;
+    let column = format!("{{3:{{3:{{1:x{key:02x}}}}} 5:100}}");
     encode(&format!("1:{{1:400 3:{time}}} 7:10 8:{partition} 9:{segment} 13:{column} 14:1"))
 }
 

@@ -13,7 +13,8 @@ const TEXT_FIELD: &str = r#"by-dev/meta/root-coord/fields/10/101 = 1:101 2:"stor
 
 #[test]
 fn a_new_segment_has_the_version_of_the_schema_and_a_folder_below_the_new_root() {
-    let (files, other) = (ObjectRoot::bucket("files"), ObjectRoot::bucket("x/y"));
+    let files = ObjectRoot::bucket("files");
+    let other = ObjectRoot::bucket("x/y");
 
     assert_eq!(describe_new_segment("", 2, Some((&files, &other))), Ok(expect_plain()));
     assert_eq!(describe_new_segment("", 3, Some((&files, &other))), Ok(expect_below("x/y/")));
@@ -22,7 +23,8 @@ fn a_new_segment_has_the_version_of_the_schema_and_a_folder_below_the_new_root()
 
 #[test]
 fn only_a_collection_with_text_fields_depends_on_an_uncertain_root() {
-    let (on_host, new) = (ObjectRoot::folder("/srv/volume"), ObjectRoot::folder("/new"));
+    let on_host = ObjectRoot::folder("/srv/volume");
+    let new = ObjectRoot::folder("/new");
     let with_segment = format!("{TEXT_FIELD}\n{}", segment_below("/data/"));
 
     assert_eq!(describe_new_segment("", 3, None), Ok(expect_plain()));
@@ -88,7 +90,8 @@ by-dev/meta/root-coord/partitions/10/20 = 1:20 4:10
 {keys}
 "#
     );
-    let (fixture, roots) = (Fixture::parse("wal", &text), Roots::new("by-dev"));
+    let fixture = Fixture::parse("wal", &text);
+    let roots = Roots::new("by-dev");
     Replay::new(&roots, fixture.pairs(), LogPositions::read(&roots, fixture.pairs()).shards)
 }
 

@@ -29,7 +29,8 @@ fn nest(number: u32, content: &[u8]) -> Vec<u8> {
 
 /// An insert of one row, whose column has these values.
 fn insert(segment: u64, time: u64, values: &[&[u8]]) -> Vec<u8> {
-    let (mut base, mut column) = (Vec::new(), Vec::new());
+    let mut base = Vec::new();
+    let mut column = Vec::new();
     uint64::encode(1, &400, &mut base);
     uint64::encode(5, &100, &mut column);
     column.extend(nest(3, &nest(6, &values.iter().flat_map(|value| nest(1, value)).collect::<Vec<_>>())));
@@ -51,7 +52,8 @@ fn add(builder: &mut SegmentBuilder, payload: &[u8]) -> Vec<NewLog> {
 #[test]
 fn memory_is_bounded_with_one_segment_and_with_many() {
     for (segments, held_max) in [(1, 8), (50, 64)] {
-        let (mut builder, mut times) = (builder(), Vec::new());
+        let mut builder = builder();
+        let mut times = Vec::new();
         let mut keep = |logs: Vec<NewLog>| {
             let logs = logs.iter().map(|log| Log::read(&log.bytes).unwrap());
             for log in logs.filter(|log| log.descriptor.field == 1) {

@@ -26,7 +26,8 @@ impl Clients {
     /// Milvus is unreachable or a setting is invalid.
     #[boxed]
     pub async fn open(settings: &Settings) -> Result<Clients> {
-        let (mut store, storage) = (Store::open(settings)?, settings.storage.open()?);
+        let mut store = Store::open(settings)?;
+        let storage = settings.storage.open()?;
         // One shared request limit: both buckets are usually in the same object store.
         let requests = settings.requests_per_sec.map(RateLimiter::new);
         let storage = storage.with_requests(requests.clone());

@@ -19,7 +19,8 @@ use crate::{fake_milvus, standby};
 
 /// Options for a backup that can fill a secondary.
 fn with_extra(strategy: Strategy) -> create::Options {
-    let (index_extra, for_standby) = (true, true);
+    let index_extra = true;
+    let for_standby = true;
     create::Options { name: Some(name()), index_extra, for_standby, strategy, ..create::Options::default() }
 }
 
@@ -111,7 +112,9 @@ async fn create_reads_the_channels_of_segments_from_etcd() {
     world.clients.milvus = Milvus::connect(&world.settings.milvus).await.unwrap();
     let segments = fake_milvus.stored("birds").2;
     let keys = segments.iter().zip(["a_0v0", "b_0v1"]).map(|(segment, channel)| {
-        let (id, collection_id, partition_id) = (segment.segment_id, segment.collection_id, segment.partition_id);
+        let id = segment.segment_id;
+        let collection_id = segment.collection_id;
+        let partition_id = segment.partition_id;
         let key = format!("by-dev/meta/datacoord-meta/s/{collection_id}/{partition_id}/{id}");
         let stored = log::SegmentInfo { id, collection_id, partition_id, insert_channel: channel.into() };
         (key, stored.encode_to_vec())

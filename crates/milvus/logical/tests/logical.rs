@@ -141,7 +141,8 @@ async fn what_was_copied_before_its_compaction_is_removed() {
         early
     };
     let (created, early) = tokio::join!(world.create("one"), compaction);
-    let (created, late) = (created.unwrap(), copied().await);
+    let created = created.unwrap();
+    let late = copied().await;
     assert_eq!((created.copied.0, late.len()), (17, 17));
     assert_eq!(late.iter().filter(|log| early.contains(log)).count(), 8, "the segment that was not compacted");
     world.assert_sound("one").await;
@@ -224,7 +225,9 @@ async fn checksums_of_copies_are_remembered() {
     let world = world().await;
     world.fake_milvus.add("birds", &[(4, 1)]).await;
     world.create("one").await.unwrap();
-    let (store, name, reporter) = (&world.clients.store, BackupName::parse("one").unwrap(), Reporter::none());
+    let store = &world.clients.store;
+    let name = BackupName::parse("one").unwrap();
+    let reporter = Reporter::none();
     // Like a backup made with server-side copies.
     let mut manifest = Manifest::read(&store.bucket().read(&name.manifest()).await.unwrap()).unwrap();
     for (key, object) in &mut manifest.objects {
@@ -298,7 +301,8 @@ async fn damage_is_named_before_anything_is_made() {
     let world = world().await;
     world.fake_milvus.add("birds", &[(4, 1)]).await;
     world.create("one").await.unwrap();
-    let (bucket, name) = (world.clients.store.bucket(), BackupName::parse("one").unwrap());
+    let bucket = world.clients.store.bucket();
+    let name = BackupName::parse("one").unwrap();
     let all: Vec<_> = bucket.list(&name.binlogs()).try_collect().await.unwrap();
     for entry in all {
         let whole = bucket.read(&entry.key).await.unwrap();
@@ -420,7 +424,8 @@ async fn assert_mistakes_are_reported(api: &RestClient) {
 #[tokio::test]
 async fn requests_without_the_token_are_rejected() {
     let world = world_in("token").await;
-    let (at, http) = (served(&world, Some("canary-1")).await, reqwest::Client::new());
+    let at = served(&world, Some("canary-1")).await;
+    let http = reqwest::Client::new();
     let page: serde_json::Value = serde_json::from_str(server::OPENAPI).unwrap();
     for (path, calls) in page["paths"].as_object().unwrap() {
         for (method, call) in calls.as_object().unwrap() {

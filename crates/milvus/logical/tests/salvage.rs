@@ -113,7 +113,8 @@ pub(crate) async fn world(elsewhere: bool) -> World {
     static NEXT: std::sync::atomic::AtomicU32 = std::sync::atomic::AtomicU32::new(0);
     let n = NEXT.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
     let url = |what: &str| BucketUrl::parse(&format!("memory:salvage-{n}-{what}")).unwrap();
-    let (living, dead) = (url("living"), url(if elsewhere { "dead" } else { "living" }));
+    let living = url("living");
+    let dead = url(if elsewhere { "dead" } else { "living" });
     let bucket = Bucket::open(&BucketConfig::new(living.clone())).unwrap();
     let (fake_milvus, port) = FakeMilvus::start(&bucket.below("files").unwrap()).await;
     fake_milvus.stores_imports();
@@ -195,8 +196,11 @@ impl World {
                 }
                 all
             };
-            let (keys, times) = (column(100).await, column(1).await);
-            let (vectors, truths, notes) = (column(101).await, column(102).await, column(103).await);
+            let keys = column(100).await;
+            let times = column(1).await;
+            let vectors = column(101).await;
+            let truths = column(102).await;
+            let notes = column(103).await;
             for (n, key) in keys.iter().enumerate() {
                 let at = i64::from_le_bytes(times[n].as_slice().try_into().unwrap());
                 of.push((key.clone(), at, vectors[n].clone(), truths[n][0], notes[n].clone()));
@@ -229,7 +233,8 @@ pub(crate) fn range(keys: std::ops::Range<i64>, at: u64) -> Vec<Row> {
 /// Two inputs of a compaction, its output with a lower id, a segment with an upsert, one with only deleted rows, one
 /// with a partial overlap, and L0 deletes. Returns the live rows.
 pub(crate) async fn history(maker: &Maker) -> Vec<Row> {
-    let (a, b) = (range(0..40, 10), range(40..60, 11));
+    let a = range(0..40, 10);
+    let b = range(40..60, 11);
     maker.segment(PARTITION, 700, &[&a[..25], &a[25..]], &[(3, 20), (4, 20)]).await;
     maker.segment(PARTITION, 701, &[&b], &[(41, 20)]).await;
     let merged: Vec<Row> = a.iter().chain(&b).copied().filter(|row| ![3, 4, 41].contains(&row.0)).collect();

@@ -76,7 +76,8 @@ impl World {
     }
 
     async fn restore(&self) -> Result<Filled> {
-        let (name, never) = (name(), Box::pin(std::future::pending()));
+        let name = name();
+        let never = Box::pin(std::future::pending());
         let reporter = Reporter::none();
         let restored = secondary::restore(&self.clients, &self.settings, &name, &self.options, &reporter, never);
         tokio::time::timeout(TEST_LIMIT, restored).await.expect("it ends")
@@ -283,7 +284,8 @@ async fn a_dry_run_tells_what_would_be_done() {
 
 #[tokio::test]
 async fn logs_of_another_bucket_are_copied_for_milvus_and_taken_away() {
-    let (storage, backups) = (Bucket::memory(), Bucket::memory());
+    let storage = Bucket::memory();
+    let backups = Bucket::memory();
     let world = world_of((&storage, "memory:"), (&backups, "memory:elsewhere")).await;
     world.write(&backup()).await;
     world.restore().await.unwrap();
@@ -331,7 +333,8 @@ async fn what_milvus_does_not_do_is_an_error() {
 
 #[tokio::test]
 async fn it_can_be_ended_before_its_time() {
-    let (storage, backups) = (Bucket::memory(), Bucket::memory());
+    let storage = Bucket::memory();
+    let backups = Bucket::memory();
     let world = world_of((&storage, "memory:"), (&backups, "memory:elsewhere")).await;
     world.write(&backup()).await;
     let standby = world.standby.clone();
@@ -340,7 +343,9 @@ async fn it_can_be_ended_before_its_time() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    let (clients, settings, reporter) = (&world.clients, &world.settings, Reporter::none());
+    let clients = &world.clients;
+    let settings = &world.settings;
+    let reporter = Reporter::none();
     let failure = secondary::restore(clients, settings, &name(), &world.options, &reporter, Box::pin(importing))
         .await
         .unwrap_err();

@@ -129,7 +129,9 @@ async fn large_message_is_kept(kind: QueueKind, queue: &Queue, large_bytes: usiz
 }
 
 async fn only_the_named_topics_of_a_broker_are_deleted(kind: QueueKind, queue: &Queue) {
-    let (deleted, kept, old) = (channel(9), channel(90), messages(kind, 1, 5));
+    let deleted = channel(9);
+    let kept = channel(90);
+    let old = messages(kind, 1, 5);
     write(queue, &deleted, &old).await.unwrap();
     let names = [deleted.name.clone(), channel(99).name];
     if !matches!(kind, QueueKind::Kafka | QueueKind::Pulsar) {

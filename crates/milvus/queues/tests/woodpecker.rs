@@ -42,7 +42,8 @@ async fn woodpecker_is_a_queue() {
 
 #[tokio::test]
 async fn woodpecker_on_a_volume_is_a_queue() {
-    let (dir, mut count) = (tempfile::tempdir().unwrap(), 0);
+    let dir = tempfile::tempdir().unwrap();
+    let mut count = 0;
     conformance::run(KIND, 70 << 20, || {
         count += 1;
         local_queue(&dir.path().join(count.to_string()))
@@ -75,7 +76,8 @@ async fn a_file_that_is_cut_at_any_byte_gives_its_whole_blocks_and_is_continued(
     let dir = tempfile::tempdir().unwrap();
     let shrink = |message: Message| Message { payload: message.id.clone(), ..message };
     let all: Vec<_> = messages(KIND, 1, 9).into_iter().map(shrink).collect();
-    let (queue, file) = (local_queue(dir.path()), dir.path().join("1/0/data.log"));
+    let queue = local_queue(dir.path());
+    let file = dir.path().join("1/0/data.log");
     write(&queue, &channel(1), &all).await.unwrap();
     let intact = std::fs::read(&file).unwrap();
 
@@ -129,7 +131,8 @@ async fn keys_describe_a_log_that_begins_in_a_segment_and_has_an_empty_one() {
 #[tokio::test]
 async fn a_log_for_a_service_has_only_sealed_segments_also_after_an_interruption() {
     let needs = Needs { seals_woodpecker: true, woodpecker_servers: vec!["server-a".into()], ..Needs::default() };
-    let (bucket, all) = (Bucket::memory(), messages(KIND, 1, 10));
+    let bucket = Bucket::memory();
+    let all = messages(KIND, 1, 10);
     let sealing = queue(&bucket).with_needs(needs);
     let mut dry = sealing.dry_writer(&[channel(1)]);
     for part in all.chunks(5) {
@@ -182,7 +185,8 @@ async fn restore_killed_after_any_object_is_repeated() {
 
 #[tokio::test]
 async fn a_log_that_was_emptied_in_an_active_segment_begins_with_its_next_block() {
-    let (bucket, all) = (Bucket::memory(), messages(KIND, 1, 14));
+    let bucket = Bucket::memory();
+    let all = messages(KIND, 1, 14);
     write(&queue(&bucket), &channel(1), &all).await.unwrap();
     let read_without = async |names: &[&str], from: &[u8]| {
         for name in names {
@@ -200,7 +204,9 @@ async fn a_log_that_was_emptied_in_an_active_segment_begins_with_its_next_block(
 
 #[tokio::test]
 async fn a_reader_notices_that_milvus_has_restarted_without_its_last_block() {
-    let (bucket, restarted, all) = (Bucket::memory(), Bucket::memory(), messages(KIND, 1, 14));
+    let bucket = Bucket::memory();
+    let restarted = Bucket::memory();
+    let all = messages(KIND, 1, 14);
     write(&queue(&bucket), &channel(1), &all[..7]).await.unwrap();
     let mut reader = queue(&bucket).reader();
     read_all(&mut *reader, &channel(1), KIND.start(), usize::MAX).await.unwrap();

@@ -63,7 +63,9 @@ async fn a_gap_before_foreign_blocks_is_not_filled() {
 
 #[tokio::test]
 async fn redirected_logs_have_the_same_names_and_leave_the_first_bucket_empty() {
-    let (first, other, all) = (Bucket::memory(), Bucket::memory(), blocks(1, 2));
+    let first = Bucket::memory();
+    let other = Bucket::memory();
+    let all = blocks(1, 2);
     let mut writer = queue(&first).with_logs_in(&other).unwrap().writer(&[channel(1)]).await.unwrap();
     writer.append(&channel(1), all.clone()).await.unwrap();
     writer.finish().await.unwrap();

@@ -86,7 +86,8 @@ impl Drill<'_> {
         (expected, replayed, counts): (&Description, &[ReplayedCollection], &BTreeMap<CollectionId, u64>),
         report: &mut MilvusReport,
     ) -> Result<(), AgentError> {
-        let (address, limit) = (running.address, self.request.command_limit);
+        let address = running.address;
+        let limit = self.request.command_limit;
         let connect = async || search::connect(address, command.login.clone()).await.map_err(AgentError::Milvus);
         let milvus = running.retry(limit, connect).await.map_err(|why| why.context("Milvus does not respond"))?;
         report.answered_ms = Some(millis(self.began.elapsed()));
@@ -121,7 +122,8 @@ impl RunningMilvus {
         limit: Duration,
         attempt: impl AsyncFn() -> Result<T, AgentError>,
     ) -> Result<T, AgentError> {
-        let (began, mut last) = (Instant::now(), "no response".to_owned());
+        let began = Instant::now();
+        let mut last = "no response".to_owned();
         while let Some(left) = limit.checked_sub(began.elapsed()) {
             match tokio::time::timeout(left, attempt()).await {
                 Ok(Ok(done)) => return Ok(done),

@@ -111,7 +111,8 @@ impl DrillRequest {
 /// The archive can't be read, or the temporary directory failed. Problems of the backup are in the report.
 #[boxed(?Send)]
 pub async fn drill(archive: &Archive, request: &DrillRequest, reporter: &Reporter) -> Result<DrillReport> {
-    let (began, archive) = (Instant::now(), &archive.as_it_is());
+    let began = Instant::now();
+    let archive = &archive.as_it_is();
     let Reading { catalog, damage, .. } = archive.read_catalog().await?;
     let damage = accepted::leave_out(archive, &catalog, damage).await?;
     let scratch = Scratch::make(&request.scratch, "eyrie-drill-")?.with_cleaner();
@@ -372,7 +373,8 @@ impl Drill<'_> {
 
     /// A restore to one member, with all objects if the archive has objects.
     fn restore_request(&self, data_dir: PathBuf) -> Request {
-        let (request, catalog) = (self.request, self.catalog);
+        let request = self.request;
+        let catalog = self.catalog;
         let timeline = catalog.resolve(self.asked()).ok().and_then(|point| catalog.timeline(point.timeline));
         let timeline = timeline.unwrap_or_else(|| catalog.current());
         let nowhere = || ObjectsTarget { bucket: Bucket::memory(), at: None, from: None, into_existing: false };

@@ -109,7 +109,8 @@ impl Drill<'_> {
             let damage = verify::find_damage(self.archive, &entry.stored).await;
             Some((entry, error, damage))
         });
-        let (mut checks, mut failed) = (futures::stream::iter(checks).buffer_unordered(self.archive.parallel()), 0);
+        let mut checks = futures::stream::iter(checks).buffer_unordered(self.archive.parallel());
+        let mut failed = 0;
         while let Some(checked) = checks.next().await {
             let Some((entry, error, damage)) = checked else { continue };
             failed += 1;

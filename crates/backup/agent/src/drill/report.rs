@@ -244,7 +244,8 @@ impl fmt::Display for DrillReport {
 fn write_rows(f: &mut fmt::Formatter<'_>, rows: &RowsPlan) -> fmt::Result {
     writeln!(f, "  The row log has the unflushed writes up to {} ({}).", rows.until_ms, byte_size(rows.bytes))?;
     for one in rows.collections.iter().take(COLLECTIONS_NAMED) {
-        let (inserts, deletes) = (plural(one.rows.inserts, "insert"), plural(one.rows.deletes, "delete"));
+        let inserts = plural(one.rows.inserts, "insert");
+        let deletes = plural(one.rows.deletes, "delete");
         writeln!(f, "    {}: {inserts}, {deletes}", printable(&one.collection))?;
     }
     match rows.collections.len().saturating_sub(COLLECTIONS_NAMED) {

@@ -238,7 +238,10 @@ fn keeping_body() -> reqwest::redirect::Policy {
 /// Runs the program on a separate thread, and kills it at the time limit.
 async fn command(command: &[String], body: &[u8], notice: &Notice) -> Result<(), AgentError> {
     let (program, arguments) = command.split_first().ok_or_else(|| AgentError::Config("no command is set".into()))?;
-    let (program, arguments, body, event) = (program.clone(), arguments.to_vec(), body.to_vec(), notice.event);
+    let program = program.clone();
+    let arguments = arguments.to_vec();
+    let body = body.to_vec();
+    let event = notice.event;
     let run = move || {
         let failed = |error: std::io::Error| AgentError::other(error).context(program.as_str());
         let mut command = std::process::Command::new(&program);

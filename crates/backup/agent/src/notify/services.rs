@@ -26,7 +26,8 @@ pub(super) enum Service {
 impl Service {
     /// Known by its host, or by its path behind another host. `None` for any other webhook.
     pub(super) fn of(url: &Url) -> Option<Self> {
-        let (host, path) = (url.host_str()?, url.path());
+        let host = url.host_str()?;
+        let path = url.path();
         Some(match path {
             _ if path.starts_with("/services/") && host.starts_with("hooks.slack") => Self::Slack,
             _ if path.starts_with("/webhookb2/") || host.ends_with(".webhook.office.com") => Self::Teams,

@@ -174,7 +174,8 @@ impl Worker {
         let planned = self.choose_plan(&mut recovered, with_bucket, point).await;
         recovered.check_kept_queue().await?;
 
-        let (mut plan, mut fixed_at) = (planned?, None);
+        let mut plan = planned?;
+        let mut fixed_at = None;
         if point.at.is_none() && recovered.point.is_fixed() {
             fixed_at = Some(format_at(recovered.point.at()));
         }

@@ -37,7 +37,9 @@ pub(super) async fn take_share(config: &Config, shard: Shard, reporter: &Reporte
 
 /// Reports the counts of a shard as work that was found and done.
 fn as_work(reporter: Reporter) -> progress::Reporter {
-    let (total, objects, bytes) = (AtomicU64::new(0), AtomicU64::new(0), AtomicU64::new(0));
+    let total = AtomicU64::new(0);
+    let objects = AtomicU64::new(0);
+    let bytes = AtomicU64::new(0);
     let grow = |known: &AtomicU64, now: u64| now.saturating_sub(known.fetch_max(now, Ordering::Relaxed));
     progress::Reporter::new(move |event| match event {
         Event::Objects(count) => {

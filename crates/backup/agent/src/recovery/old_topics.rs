@@ -72,7 +72,8 @@ impl OldTopics {
 /// Formats as a part of the plan.
 impl std::fmt::Display for OldTopics {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (prefix, queue) = (eyrie_text::printable(&self.prefix), &self.queue);
+        let prefix = eyrie_text::printable(&self.prefix);
+        let queue = &self.queue;
         write!(f, "The restore first deletes Milvus's topics {prefix}-* in {queue}. The archive has all their writes.")
     }
 }

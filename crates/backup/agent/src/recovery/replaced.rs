@@ -8,7 +8,9 @@ use futures::{StreamExt, TryStreamExt};
 
 /// Copies objects to the folder of this label. An earlier copy stays: a later content is one that the recovery wrote.
 pub(super) async fn keep(milvus: &MilvusBucket, label: &str, names: impl Iterator<Item = String>) -> Result<()> {
-    let (bucket, folder, root) = (&milvus.bucket, &folder_of(milvus, label), &milvus.objects_at.prefix());
+    let bucket = &milvus.bucket;
+    let folder = &folder_of(milvus, label);
+    let root = &milvus.objects_at.prefix();
     let copies = names.map(|name| async move {
         let kept = format!("{folder}{}", name.strip_prefix(root.as_str()).unwrap_or(&name));
         if bucket.stat(&kept).await?.is_some() {

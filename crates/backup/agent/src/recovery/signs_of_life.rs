@@ -130,10 +130,12 @@ pub(super) async fn find_follower(
     reporter: &Reporter,
 ) -> Result<Option<String>> {
     let began_ms = UnixMillis::now();
-    let (mut known_ms, mut changed_at) = (state.reading.catalog.current().seen.map(|seen| seen.at_ms), None);
+    let mut known_ms = state.reading.catalog.current().seen.map(|seen| seen.at_ms);
+    let mut changed_at = None;
     let mut first_new_ms = None;
     let mut is_announced = false;
-    let (archive, mut reading) = (Archive::open(config, &Identities::default())?, state.reading.clone());
+    let archive = Archive::open(config, &Identities::default())?;
+    let mut reading = state.reading.clone();
     loop {
         if let Some(newer) = archive.read_newer_catalog(&reading).await? {
             reading = newer;

@@ -110,7 +110,8 @@ impl Topics<'_> {
 
     /// If the topic has the last message of the row log, every later write counts. Otherwise their times decide.
     async fn find_unarchived_write(&self, queue: &Queue, name: &str) -> Result<Option<HybridTs>> {
-        let (mut reader, channel) = (queue.reader(), Channel::new(name.to_owned(), None));
+        let mut reader = queue.reader();
+        let channel = Channel::new(name.to_owned(), None);
         let decode_time = |message: &Message| LogMessage::decode(&message.properties, &message.payload).time;
         let mut mark = self.archived.and_then(|log| log.channels.iter().find(|mark| mark.name == name));
         if let Some(known) = mark {
@@ -141,7 +142,8 @@ impl Topics<'_> {
 /// The end of the row log that has the writes in Milvus's queue, when a point of this timeline is restored. That is the
 /// log of the current timeline only if Milvus has gone on there with the same collections, and not on an emptied store.
 pub(super) fn find_archived_end(catalog: &Catalog, restored: TimelineId) -> Option<&RowMark> {
-    let (restored, current) = (catalog.timelines().find(|line| line.id == restored)?, catalog.current());
+    let restored = catalog.timelines().find(|line| line.id == restored)?;
+    let current = catalog.current();
     let list_ids =
         |line: &Timeline| -> Vec<i64> { line.all_summaries().flat_map(|summary| summary.ids.clone()).collect() };
     let known = list_ids(restored);

@@ -196,7 +196,8 @@ pub(super) async fn compare_store(
         return Err(invalid("etcd has the keys of another snapshot"));
     }
 
-    let (prefix, mut is_changed) = (format!("{}/", root.trim_end_matches('/')), false);
+    let prefix = format!("{}/", root.trim_end_matches('/'));
+    let mut is_changed = false;
     source.pairs_now(prefix.as_bytes(), |pair| is_changed |= pair.mod_revision > revision.0).await?;
     if is_changed { Err(invalid("a Milvus has used this etcd since the restore")) } else { Ok(()) }
 }
@@ -236,9 +237,11 @@ pub(super) async fn await_backup(
 /// Why it does not.
 #[boxed(?Send)]
 pub(super) async fn archive_rows(config: &Config, root: &str, limit: Duration) -> Result<(), AgentError> {
-    let (began, began_ms) = (&Cell::new(Instant::now()), UnixMillis::now());
+    let began = &Cell::new(Instant::now());
+    let began_ms = UnixMillis::now();
     let section = require_section(config)?;
-    let (client, limit) = (FlushClient::new(section), limit.min(RECOVERY_FLUSH_LIMIT));
+    let client = FlushClient::new(section);
+    let limit = limit.min(RECOVERY_FLUSH_LIMIT);
     for collection in LiveStore::read(config, root).await.map_err(AgentError::Unreadable)?.write_states() {
         // Milvus limits the rate of flushes
         let flush = async || client.flush(&collection).await.map_err(|failure| AgentError::Rejected(failure.cause));

@@ -15,7 +15,8 @@ fn received(revision: i64) -> Event {
 }
 
 fn cut(last: i64) -> Event {
-    let (first, last) = (Revision(last), Revision(last));
+    let first = Revision(last);
+    let last = Revision(last);
     Event::TailCut { first, last, events: 1, lag_ms: 0, stored_len: 7, without_milvus: None }
 }
 
@@ -50,7 +51,8 @@ fn the_lag_is_counted_from_the_first_change_that_cannot_be_restored() {
 fn objects_that_an_earlier_run_left_count_from_when_they_came() {
     let status = Status::default();
     report(&status, Event::Begun { revision: Revision(10) }, 900_000);
-    let (revision, recoverable_to) = (Revision(10), Revision(7));
+    let revision = Revision(10);
+    let recoverable_to = Revision(7);
     report(&status, Event::Behind { revision, recoverable: recoverable_to, since: Some(UnixMillis(100_000)) }, 900_000);
     report(&status, Event::UpToDate { revision: Revision(10), at: UnixMillis(900_100) }, 900_100);
     assert_eq!(status.now().lag_ms(at(900_100)), 800_100);

@@ -73,7 +73,9 @@ pub(crate) async fn add_pack(sample: &mut Sample, objects: &[(&str, i64, Option<
     let mut lines = Vec::new();
     for (name, from, to) in objects {
         let content: Vec<u8> = name.bytes().cycle().take(LEN).collect();
-        let (source, len, sha256) = (SourcePath::new(*name).unwrap(), LEN as u64, Sha256::of(&content));
+        let source = SourcePath::new(*name).unwrap();
+        let len = LEN as u64;
+        let sha256 = Sha256::of(&content);
         let path = names::object(&source, Encoding::default()).unwrap();
         let stored = Stored { path, len, hash: sha256.into(), locked_until_ms: None };
         let uses = vec![ReferencedRange { timeline: TimelineId(1), from: Revision(*from), to: to.map(Revision) }];
@@ -84,7 +86,8 @@ pub(crate) async fn add_pack(sample: &mut Sample, objects: &[(&str, i64, Option<
     pack.store(&sample.bucket).await.unwrap();
 
     let piece = store_sorted(&sample.bucket, &sample.catalog, lines.into_iter()).await.unwrap();
-    let (objects, bytes) = (objects.len() as u64, (objects.len() * LEN) as u64);
+    let bytes = (objects.len() * LEN) as u64;
+    let objects = objects.len() as u64;
     let record =
         ObjectsMirrored { piece, objects, bytes, stored_bytes: bytes, mirrored_to: None, repaired: Vec::new() };
     sample.write(RecordBody::ObjectsMirrored(record)).await;

@@ -61,7 +61,8 @@ impl Etcd {
         let named: Vec<String> = peers.iter().enumerate().map(|(at, peer)| format!("m{at}={peer}")).collect();
         let mut cluster = Vec::new();
         for (at, peer) in peers.iter().enumerate() {
-            let (dir, client) = (tempfile::tempdir().unwrap(), address());
+            let dir = tempfile::tempdir().unwrap();
+            let client = address();
             let data = dir.path().display().to_string();
             let args = [
                 ["--name", &format!("m{at}")],
@@ -112,7 +113,8 @@ impl Etcd {
     }
 
     pub(crate) async fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> i64 {
-        let (key, value) = (key.as_ref().to_vec().into(), value.as_ref().to_vec().into());
+        let key = key.as_ref().to_vec().into();
+        let value = value.as_ref().to_vec().into();
         let put = self.kv.put(PutRequest { key, value, ..PutRequest::default() }).await.unwrap();
         put.into_inner().header.unwrap().revision
     }

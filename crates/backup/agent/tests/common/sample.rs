@@ -149,20 +149,23 @@ impl Sample {
     }
 
     async fn store_piece(&self, lines: Vec<u8>) -> Stored {
-        let (after, nonce) = (self.head().seq, self.nonce());
+        let after = self.head().seq;
+        let nonce = self.nonce();
         let name = |wrap| names::index(after, &nonce, wrap);
         upload::bytes(&self.bucket, &Recipients::none(), name, lines.into()).await.unwrap().stored
     }
 
     pub(crate) async fn full(&mut self, revision: i64) -> Seq {
-        let (line, nonce) = (self.catalog.current().id, self.nonce());
+        let line = self.catalog.current().id;
+        let nonce = self.nonce();
         let taken = stored_full(&self.bucket, &self.seal_to, line, Revision(revision), &nonce, self.now).await;
         self.write(RecordBody::FullTaken(taken)).await
     }
 
     /// Records a change-log segment, and marks everything up to its end as mirrored.
     pub(crate) async fn cut(&mut self, first: i64, last: i64) -> Seq {
-        let (line, nonce) = (self.catalog.current().id, self.nonce());
+        let line = self.catalog.current().id;
+        let nonce = self.nonce();
         let name = |wrap| names::tail(line, Revision(first), Revision(last), &nonce, wrap);
         let packed = self.store(format!("the tail {first} to {last}"), name).await;
         let segment = Segment {
@@ -195,8 +198,10 @@ impl Sample {
 
     /// The same with contents that begin with this text.
     pub(crate) async fn objects_with(&mut self, objects: &[(&str, i64, Option<i64>)], text: &str) -> Seq {
-        let (timeline, lived_ms) = (self.catalog.current().id, self.catalog.lived_at(self.now));
-        let (mut lines, mut bytes) = (Vec::new(), 0);
+        let timeline = self.catalog.current().id;
+        let lived_ms = self.catalog.lived_at(self.now);
+        let mut lines = Vec::new();
+        let mut bytes = 0;
         for (name, from, to) in objects {
             let source = SourcePath::new(*name).unwrap();
             let path = |wrap| names::object(&source.clone(), wrap);
@@ -206,7 +211,8 @@ impl Sample {
             lines.push(Line::Mirrored(entry(source, packed.plain, packed.stored, lived_ms, uses)));
         }
         let piece = self.store_piece(encode_piece(&lines)).await;
-        let (objects, stored_bytes) = (lines.len() as u64, bytes);
+        let objects = lines.len() as u64;
+        let stored_bytes = bytes;
         let what = ObjectsMirrored { piece, objects, bytes, stored_bytes, mirrored_to: None, repaired: Vec::new() };
         self.write(RecordBody::ObjectsMirrored(what)).await
     }
@@ -214,7 +220,8 @@ impl Sample {
     /// Records an expiry, and deletes nothing.
     pub(crate) async fn expire(&mut self, mut expired: Expired, plan: &ObjectPlan) -> Seq {
         let list = self.store_piece(plan.list()).await;
-        let ((bytes, stored_bytes), objects) = (plan.bytes(), plan.removed.len() as u64);
+        let (bytes, stored_bytes) = plan.bytes();
+        let objects = plan.removed.len() as u64;
         expired.objects = Some(ObjectsRemoved { list, objects, bytes, stored_bytes });
         self.write(RecordBody::Expired(expired)).await
     }
@@ -222,7 +229,8 @@ impl Sample {
     /// Records that the latest chain is intact.
     pub(crate) async fn verified(&mut self) -> Seq {
         let line = self.catalog.current();
-        let (full, up_to) = (line.newest_full().unwrap().seq, line.newest_revision().unwrap());
+        let full = line.newest_full().unwrap().seq;
+        let up_to = line.newest_revision().unwrap();
         self.write(RecordBody::Verified(Verified {
             full,
             up_to,

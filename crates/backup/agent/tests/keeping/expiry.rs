@@ -319,7 +319,8 @@ async fn a_file_without_a_record_stays_while_it_is_new_or_may_be_the_only_copy()
     bucket.delete(&dense).await.unwrap();
     assert_eq!(list(&sample.catalog).await, [orphans[0]]);
 
-    let (from, cause) = (Revision(65), "a test".into());
+    let from = Revision(65);
+    let cause = "a test".into();
     let hole =
         HoleFound { from, to: Some(from), cause, code: None, objects: Vec::new(), count: 1, details: Vec::new() };
     sample.write(RecordBody::HoleFound(hole)).await;
@@ -367,7 +368,8 @@ async fn a_reader_of_another_points_file_holds_everything() {
         let Sample { bucket, catalog, .. } = archive().await;
         let reader = open_without_keys(&bucket).holding_at_once();
         let choose = |revision| reader.choose_metadata(&catalog, PointInTime::Revision(Revision(revision)), None);
-        let (held, other) = (choose(115).await.unwrap().hold().await, choose(25).await.unwrap());
+        let held = choose(115).await.unwrap().hold().await;
+        let other = choose(25).await.unwrap();
         let index = reader.read_index(&catalog).await.unwrap();
 
         // the sample's files have no real content, but the lease precedes the read

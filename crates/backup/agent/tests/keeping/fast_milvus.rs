@@ -284,9 +284,11 @@ impl Milvus {
             let log = self.next;
             self.held(segment).logs.push(log);
         }
-        let (text, filter) = (self.next + 1, self.next + 2);
+        let text = self.next + 1;
+        let filter = self.next + 2;
         self.next += 2;
-        let (crashes, has_text) = (chance.below(4) == 0, chance.below(2) == 0);
+        let crashes = chance.below(4) == 0;
+        let has_text = chance.below(2) == 0;
         let held = self.held(segment);
         let flushed = held.state == FLUSHED;
         if let Some(folder) = &mut held.folder {

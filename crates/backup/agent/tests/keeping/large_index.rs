@@ -28,7 +28,8 @@ fn source(number: usize) -> SourcePath {
 }
 
 fn mirrored(number: usize) -> Line {
-    let (source, sha256) = (source(number), Sha256::of(&number.to_le_bytes()));
+    let source = source(number);
+    let sha256 = Sha256::of(&number.to_le_bytes());
     let path = names::object(&source, Default::default()).unwrap();
     let stored = Stored { path, len: 8, hash: sha256.into(), locked_until_ms: None };
     let uses = vec![ReferencedRange { timeline: TIMELINE, from: Revision(10), to: None }];
@@ -60,7 +61,8 @@ impl Scene {
         let objects = lines.iter().filter(|line| matches!(line, Line::Mirrored(_))).count() as u64;
         self.expected.apply(&lines);
         let piece = store_sorted(self.writer.bucket(), self.writer.catalog(), lines.into_iter()).await.unwrap();
-        let (bytes, stored_bytes) = (8 * objects, 8 * objects);
+        let bytes = 8 * objects;
+        let stored_bytes = 8 * objects;
         let record = ObjectsMirrored { piece, objects, bytes, stored_bytes, mirrored_to: None, repaired: Vec::new() };
         self.writer.append(RecordBody::ObjectsMirrored(record)).await.unwrap();
     }
@@ -68,7 +70,8 @@ impl Scene {
     /// Each change adds an object, and ends or resumes the use of an old one. Merges when that is due.
     async fn change(&mut self, times: usize) {
         for step in 0..times {
-            let (old, at) = (source(step / 2 * 50), Revision(20 + 2 * step as i64));
+            let old = source(step / 2 * 50);
+            let at = Revision(20 + 2 * step as i64);
             let mark = match step % 2 {
                 0 => Line::Released { source: old, timeline: TIMELINE, to: at, proof: None },
                 _ => Line::Used { source: old, timeline: TIMELINE, from: at },
@@ -105,7 +108,8 @@ impl Scene {
 #[tokio::test]
 async fn merges_write_in_proportion_to_the_change() {
     let mut scene = Scene::new().await;
-    let (whole, before_changes) = (scene.index_bytes().await, scene.writer.catalog().head().seq);
+    let whole = scene.index_bytes().await;
+    let before_changes = scene.writer.catalog().head().seq;
     scene.change(3 * INDEX_PIECES_MAX + 10).await;
 
     // nothing was deleted, so this is all that was written
@@ -138,7 +142,8 @@ async fn a_search_reads_one_part_of_each_index_file() {
 #[tokio::test]
 async fn a_lost_part_takes_only_its_own_lines() {
     let scene = Scene::new().await;
-    let (archive, catalog) = (scene.writer.bucket(), scene.writer.catalog());
+    let archive = scene.writer.bucket();
+    let catalog = scene.writer.catalog();
     let part = contents(archive).await.into_keys().find(|name| name.contains("/000002.jsonl")).unwrap();
     archive.delete(&part).await.unwrap();
 
@@ -163,7 +168,8 @@ async fn a_run_continues_without_the_whole_index_and_compares_with_it_later() {
 
     scene.faults.restart_count();
     let reads = IndexReads::begin(&archive, scene.writer.catalog(), &references, at).await.unwrap().unwrap();
-    let (milvus, new) = (hasty(), "files/insert_log/1/2/3/101/7");
+    let milvus = hasty();
+    let new = "files/insert_log/1/2/3/101/7";
     for path in [new, source(OBJECTS).as_str()] {
         milvus.put(path, "rows").await.unwrap();
     }
@@ -171,7 +177,8 @@ async fn a_run_continues_without_the_whole_index_and_compares_with_it_later() {
     let mut mirror = Mirror::new(tracker, milvus, archive.clone(), Recipients::none(), 4);
     mirror.read_index_later(reads);
 
-    let (key, value) = ("by-dev/meta/datacoord-meta/binlog/1/2/3/101".into(), logs_of(101, 7..=7).into());
+    let key = "by-dev/meta/datacoord-meta/binlog/1/2/3/101".into();
+    let value = logs_of(101, 7..=7).into();
     let revision = eyrie_state::Revision(11);
     let events = vec![Event::Put { key, value, create_revision: revision, version: 1, lease: Default::default() }];
     mirror.follow(&[RevisionChanges { revision, received_at: Default::default(), events }]);

@@ -51,8 +51,11 @@ async fn readers_of_an_old_archive_make_a_bounded_number_of_requests() {
             open_without_keys(&counted).read_catalog_for(PointInTime::Latest, None).await.unwrap().whole().unwrap();
 
         let count = |action| calls.log().iter().filter(|call| call.action == action).count() as u64;
-        let (listings, reads, bytes) = (count(Action::List), count(Action::Read), bytes.load(Ordering::Relaxed));
-        let (records, history) = (recent.head().seq, recent.history_files().count());
+        let listings = count(Action::List);
+        let reads = count(Action::Read);
+        let bytes = bytes.load(Ordering::Relaxed);
+        let records = recent.head().seq;
+        let history = recent.history_files().count();
         let checkpoint = recent.checkpoint_file().1.len();
         println!(
             "{days} days: {records} records, {history} history files; {listings} listings, {reads} reads, {bytes} bytes; \
@@ -97,7 +100,8 @@ async fn an_old_pin_costs_a_request_for_each_checkpoint_and_still_reveals_anothe
     let other = Link { sha256: Sha256::of(b"another history"), ..pin };
     assert_eq!(damage(other).await, [Damage::Rewritten { seq: pin.seq }]);
     for seq in [pin.seq.next(), archive.catalog.checkpoints()[4].0] {
-        let (name, bucket) = (names::record(seq), &archive.bucket);
+        let name = names::record(seq);
+        let bucket = &archive.bucket;
         let bytes = bucket.read_max(name.as_str(), 1 << 20).await.unwrap();
         bucket.delete(name.as_str()).await.unwrap();
         assert_eq!(damage(pin).await, [Damage::Missing { from: seq, to: seq }]);
@@ -123,7 +127,9 @@ async fn a_daily_verification_lists_old_records_and_a_complete_one_reads_them() 
     assert!(reads < 3700, "{reads}");
 
     // 2049 is the last record of one portion, and the first of the next
-    let (changed, lost, checkpoint) = (Seq(2049), Seq(4200), archive.catalog.checkpoints()[1].0);
+    let changed = Seq(2049);
+    let lost = Seq(4200);
+    let checkpoint = archive.catalog.checkpoints()[1].0;
     for name in [names::record(changed), names::checkpoint(checkpoint)] {
         archive.bucket.put(name.as_str(), "other bytes").await.unwrap();
     }
@@ -138,7 +144,8 @@ async fn a_daily_verification_lists_old_records_and_a_complete_one_reads_them() 
 async fn history_files_follow_damage_and_retention() {
     let mut archive = Aging::open(10).await;
     let whole = archive.age_without_history(10).await;
-    let (bucket, log) = (&archive.bucket, archive.log.began_ms);
+    let bucket = &archive.bucket;
+    let log = archive.log.began_ms;
     let mut writer = Writer::open(bucket, &opened(), &OpenOptions::default()).await.unwrap();
     reach_checkpoint(&mut writer).await;
     assert_eq!(writer.catalog().unloaded_history().count(), 2);
@@ -156,7 +163,10 @@ async fn history_files_follow_damage_and_retention() {
     // each reader applies a record that changes closed entries
     let path = whole.current().tail[&Revision(21)].segment.stored.path.clone();
     let damaged = vec![DamagedFile { path, what: "a test".into(), uses: Vec::new() }];
-    let (full, up_to, depth, unnamed) = (Seq(2), Revision(30), Depth::Data, Vec::new());
+    let full = Seq(2);
+    let up_to = Revision(30);
+    let depth = Depth::Data;
+    let unnamed = Vec::new();
     let found =
         Verified { full, up_to, depth, ok: false, files: 1, bytes: 1, damaged, unnamed, addendum: None, took_ms: 1 };
     writer.append(RecordBody::Verified(found)).await.unwrap();
@@ -237,8 +247,10 @@ impl Aging {
     /// It ends an hour ago if it gets `days` days.
     async fn open(days: i64) -> Self {
         let at = UnixMillis(UnixMillis::now().0 - (days * STEPS_PER_DAY + 6) * MERGE_SPAN_MS);
-        let (id, writer) = (ArchiveId::new("old").unwrap(), WriterId::new("agent").unwrap());
-        let (draft, bucket) = (Catalog::open(id, writer, at, opened()).unwrap(), Bucket::memory());
+        let id = ArchiveId::new("old").unwrap();
+        let writer = WriterId::new("agent").unwrap();
+        let draft = Catalog::open(id, writer, at, opened()).unwrap();
+        let bucket = Bucket::memory();
         bucket.put(draft.name().as_str(), draft.bytes().to_vec()).await.unwrap();
         let log = RowLogStart {
             began_ms: at,
@@ -268,17 +280,22 @@ impl Aging {
     }
 
     async fn step(&mut self) {
-        let (revision, part, before) = (10 + 10 * self.steps, self.steps.cast_unsigned(), self.at);
+        let revision = 10 + 10 * self.steps;
+        let part = self.steps.cast_unsigned();
+        let before = self.at;
         if self.steps % STEPS_PER_SNAPSHOT == 0 {
             self.write(snapshot(Revision(revision), before)).await;
         }
         self.steps += 1;
         self.at.0 += MERGE_SPAN_MS;
 
-        let (first, last, at) = (Revision(revision + 1), Revision(revision + 10), self.at);
+        let first = Revision(revision + 1);
+        let last = Revision(revision + 10);
+        let at = self.at;
         let stored = file(names::tail(LINE, first, last, "0a1b2c3d", Encoding::default()).unwrap());
         let sha256 = Sha256(stored.hash.bytes());
-        let (plain, hash) = (Plain { len: 30_000, sha256 }, Some(sha256));
+        let plain = Plain { len: 30_000, sha256 };
+        let hash = Some(sha256);
         let segment = Segment {
             first,
             last,

@@ -339,7 +339,8 @@ async fn a_round_reads_only_the_index_files_that_are_new() {
 
 /// Merges the index into a list with one part. Returns the part's name and the record.
 async fn merge_in_parts(sample: &mut Sample) -> (String, eyrie_catalog::Seq) {
-    let (all, up_to) = (read_index(&sample.bucket, &sample.catalog).await.unwrap(), sample.head().seq);
+    let all = read_index(&sample.bucket, &sample.catalog).await.unwrap();
+    let up_to = sample.head().seq;
     let store = async |path: eyrie_catalog::StoredPath, bytes: Vec<u8>| {
         let stored = Stored { path, len: bytes.len() as u64, hash: Sha256::of(&bytes).into(), locked_until_ms: None };
         sample.bucket.put(stored.path.as_str(), bytes).await.unwrap();
@@ -347,7 +348,8 @@ async fn merge_in_parts(sample: &mut Sample) -> (String, eyrie_catalog::Seq) {
     };
     let stored = store(names::index_part(up_to, "m", 1, Encoding::default()).unwrap(), all.merged()).await;
     let name = stored.path.to_string();
-    let (first, last) = (all.entries().next().unwrap().source, all.entries().last().unwrap().source);
+    let first = all.entries().next().unwrap().source;
+    let last = all.entries().last().unwrap().source;
     let list = index::PartList { parts: vec![index::Part { first, last, stored }] };
     let piece = store(names::index_list(up_to, "m").unwrap(), list.encode()).await;
 

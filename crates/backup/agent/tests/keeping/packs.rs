@@ -170,7 +170,8 @@ async fn a_lost_index_is_rebuilt_from_encrypted_packs_without_a_key() {
 async fn a_damaged_object_in_a_pack_is_not_adopted_and_can_be_repaired() {
     let mut scene = Scene::new(OBJECTS, Recipients::none()).await;
     assert!(scene.copy(2000).await);
-    let (archive, victim) = (scene.writer.bucket().clone(), scene.entries().await.remove(7));
+    let archive = scene.writer.bucket().clone();
+    let victim = scene.entries().await.remove(7);
     let at = names::packed_at(&victim.stored.path).unwrap();
     let mut pack = archive.read(names::pack(at.pack).as_str()).await.unwrap().to_vec();
     pack[at.offset as usize] ^= 1;
@@ -200,7 +201,8 @@ impl Scene {
 
     /// Expires the first object, and merges the index, which then has no trace of it.
     async fn forget_first_object(&mut self) {
-        let (bucket, keys) = (self.writer.bucket().clone(), Identities::default());
+        let bucket = self.writer.bucket().clone();
+        let keys = Identities::default();
         let mut reading = rebuild::read(&bucket, self.writer.catalog(), None, &keys).await.unwrap();
         let source = self.entries().await.remove(0).source;
         reading.index.take([Line::Removed { source, stored: None }]);
@@ -243,7 +245,8 @@ async fn expired_objects_in_packs_cannot_hide_missing_ones() {
 async fn moved_objects_are_found_again_after_the_index_file_of_their_move_is_lost() {
     let mut scene = Scene::new(OBJECTS, Recipients::none()).await;
     assert!(scene.copy(2000).await);
-    let (archive, old_packs) = (scene.writer.bucket().clone(), scene.files(names::PACKS).await);
+    let archive = scene.writer.bucket().clone();
+    let old_packs = scene.files(names::PACKS).await;
     let mut pack = PackWriter::default();
     let moved = |entry: Entry| pack.add(&entry, content(entry.source.as_str()).as_bytes()).unwrap();
     let lines =

@@ -311,8 +311,12 @@ impl World {
     async fn expire(&mut self) {
         let Ok(mut writer) = Writer::join(&self.lying, &OpenOptions::default()).await else { return };
         let Some((line, full)) = writer.catalog().fulls().last().copied() else { return };
-        let (full, up_to) = (full.seq, line.chain(full).last().map_or(full.taken.revision, |last| last.segment.last));
-        let (depth, ok, damaged, unnamed) = (Depth::Data, true, Vec::new(), Vec::new());
+        let up_to = line.chain(full).last().map_or(full.taken.revision, |last| last.segment.last);
+        let full = full.seq;
+        let depth = Depth::Data;
+        let ok = true;
+        let damaged = Vec::new();
+        let unnamed = Vec::new();
         let verified =
             Verified { full, up_to, depth, ok, files: 1, bytes: 1, damaged, unnamed, addendum: None, took_ms: 1 };
         writer.append(RecordBody::Verified(verified)).await.unwrap();
@@ -333,11 +337,13 @@ impl World {
         }
         let mut expired = plan.record();
         if !objects.removed.is_empty() {
-            let (after, nonce) = (writer.catalog().head().seq, format!("e{}", writer.catalog().head().seq));
+            let after = writer.catalog().head().seq;
+            let nonce = format!("e{}", writer.catalog().head().seq);
             let name = |wrap| names::index(after, &nonce, wrap);
             let list =
                 upload::bytes(&self.lying, &Recipients::none(), name, objects.list().into()).await.unwrap().stored;
-            let ((bytes, stored_bytes), count) = (objects.bytes(), objects.removed.len() as u64);
+            let (bytes, stored_bytes) = objects.bytes();
+            let count = objects.removed.len() as u64;
             expired.objects = Some(ObjectsRemoved { list, objects: count, bytes, stored_bytes });
             self.seen.expired += count;
         }
@@ -375,7 +381,8 @@ impl World {
     async fn cut(&mut self, running: &mut Running) {
         let revisions = std::mem::take(&mut running.heard);
         let (Some(first), Some(last)) = (revisions.first(), revisions.last()) else { return };
-        let (first, last) = (first.revision, last.revision);
+        let first = first.revision;
+        let last = last.revision;
         let events = revisions.iter().map(|one| one.events.len() as u64).sum();
         let bytes = Segment { previous: running.previous, revisions }.encode();
         let line = running.writer.catalog().current().id;
@@ -460,7 +467,8 @@ impl World {
 }
 
 async fn take_full(writer: &mut Writer, bucket: &Bucket, revision: Revision) {
-    let (line, nonce) = (writer.catalog().current().id, format!("n{}", writer.catalog().head().seq));
+    let line = writer.catalog().current().id;
+    let nonce = format!("n{}", writer.catalog().head().seq);
     let taken = stored_full(bucket, &Recipients::none(), line, revision, &nonce, now()).await;
     writer.append(RecordBody::FullTaken(taken)).await.unwrap();
 }

@@ -26,7 +26,8 @@ async fn killed_at_any_call_the_replica_has_the_old_state_or_the_new_one() {
     let mut origin = days(0..2).await;
     let first = hasty();
     copy(&origin.bucket, &first).await.unwrap();
-    let (earlier, old) = (contents(&first).await, read(&first).await.spans());
+    let earlier = contents(&first).await;
+    let old = read(&first).await.spans();
     add_day(&mut origin, 2).await;
     merge(&mut origin, 31, 40).await;
 
@@ -234,12 +235,14 @@ async fn a_merged_segment_that_was_damaged_is_reported_until_it_is_copied() {
 #[tokio::test]
 async fn an_origin_that_was_erased_or_set_back_changes_nothing() {
     let mut origin = days(0..1).await;
-    let (earlier, earlier_catalog) = (contents(&origin.bucket).await, origin.catalog.clone());
+    let earlier = contents(&origin.bucket).await;
+    let earlier_catalog = origin.catalog.clone();
     origin.cut(21, 22).await;
     origin.cut(23, 24).await;
     let replica = hasty();
     copy(&origin.bucket, &replica).await.unwrap();
-    let (before, pinned) = (contents(&replica).await, origin.head().seq);
+    let before = contents(&replica).await;
+    let pinned = origin.head().seq;
     let refuse = async |from: &Bucket, kind: ErrorKind| {
         let error = copy(from, &replica).await.unwrap_err();
         assert_eq!(error.kind, kind, "{error}");
@@ -291,7 +294,8 @@ async fn a_lost_record_of_the_replica_takes_back_only_its_round() {
 #[tokio::test]
 async fn a_replica_can_be_copied_and_merges_its_index() {
     let mut origin = days(0..1).await;
-    let (replica, second) = (hasty(), hasty());
+    let replica = hasty();
+    let second = hasty();
     let mut copiers = [copier(&origin.bucket, &replica), copier(&replica, &second)];
     for revision in 21..100 {
         origin.objects(&[(&format!("files/{revision}"), revision, None)]).await;
@@ -308,7 +312,8 @@ async fn a_replica_can_be_copied_and_merges_its_index() {
 }
 
 async fn merge(sample: &mut Sample, first: i64, last: i64) -> StoredPath {
-    let (first, last) = (Revision(first), Revision(last));
+    let first = Revision(first);
+    let last = Revision(last);
     let parts: Vec<_> = sample.catalog.current().tail.range(first..=last).map(|(_, piece)| &piece.segment).collect();
     let name = |encoding| names::tail(TimelineId(1), first, last, "merged", encoding);
     let packed = upload::bytes(&sample.bucket, &sample.seal_to, name, "merged".into()).await.unwrap();

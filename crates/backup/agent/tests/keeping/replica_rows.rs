@@ -44,7 +44,8 @@ async fn the_replica_follows_cuts_ticks_and_merges() {
 #[tokio::test]
 async fn each_archive_keeps_rows_by_its_own_retention() {
     let mut origin = days(0..1).await;
-    let (long, short) = (hasty(), hasty());
+    let long = hasty();
+    let short = hasty();
     let mut copiers = [copier(&origin.bucket, &long), copier(&origin.bucket, &short)];
     for day in 0..8_i64 {
         cut(&mut origin, day.unsigned_abs(), 20 + day * 10).await;
@@ -116,7 +117,9 @@ async fn store(sample: &Sample, first: u64, last: u64) -> RowFile {
     let name = |_| names::rows(TimelineId(1), first, last, "sample");
     let content = format!("parts {first} to {last}").into();
     let packed = upload::bytes(&sample.bucket, &Recipients::none(), name, content).await.unwrap();
-    let (oldest_ms, before_ms, newest_ms) = (time_of(first, 0), time_of(first, -1000), time_of(last, 0));
+    let oldest_ms = time_of(first, 0);
+    let before_ms = time_of(first, -1000);
+    let newest_ms = time_of(last, 0);
     RowFile {
         first,
         last,
@@ -138,7 +141,8 @@ fn mark(part: u64, revision: i64) -> RowMark {
     let at = time_of(part, 0);
     let channel =
         ChannelMark { name: "dml_0".into(), since_ms: LOG, id: Vec::new(), time: None, complete_ms: at, queue: None };
-    let (revision, channels) = (Revision(revision), vec![channel]);
+    let revision = Revision(revision);
+    let channels = vec![channel];
     RowMark {
         complete_ts: None,
         parts: part + 1,

@@ -57,7 +57,8 @@ async fn the_result_has_the_damage_of_all_shards_and_ends_at_the_oldest_state() 
 #[tokio::test]
 async fn results_that_are_missing_used_or_of_another_history_are_refused() {
     let (mut sample, _) = aged().await;
-    let (earlier, earlier_catalog) = (contents(&sample.bucket).await, sample.catalog.clone());
+    let earlier = contents(&sample.bucket).await;
+    let earlier_catalog = sample.catalog.clone();
     sample.cut(71, 72).await;
     run_shards(&sample.bucket, &[1, 3]).await;
     assert_says!(refusal(&sample.bucket).await, "shard_has_not_run", 1, 3, "2/3");

@@ -151,8 +151,8 @@ async fn two_files_in_each_others_place_are_reported_as_that() {
     sample.full(10).await;
     sample.objects(&[("files/a", 10, None), ("files/b", 10, None)]).await;
     sample.cut(11, 20).await;
-    let (a, b) =
-        (sample.bucket.read("objects/files/a").await.unwrap(), sample.bucket.read("objects/files/b").await.unwrap());
+    let a = sample.bucket.read("objects/files/a").await.unwrap();
+    let b = sample.bucket.read("objects/files/b").await.unwrap();
     sample.bucket.put("objects/files/a", b).await.unwrap();
     sample.bucket.put("objects/files/b", a).await.unwrap();
     let report = look(&sample.bucket, CheckDepth::Data).await.unwrap();
@@ -288,7 +288,8 @@ async fn damage_is_reported_and_recorded_whichever_other_request_fails() {
         let (faulty, faults) = FaultInjector::over(&bucket);
         faults.at(call, Fault::Denied);
         // a running backup appends a record while the files are checked
-        let (writing, (name, record_bytes)) = (bucket.clone(), next.clone());
+        let writing = bucket.clone();
+        let (name, record_bytes) = next.clone();
         let reporter = Reporter::new(move |_| {
             tokio::task::unconstrained(writing.put(&name, record_bytes.clone())).now_or_never().unwrap().unwrap();
         });

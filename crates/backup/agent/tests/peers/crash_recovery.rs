@@ -25,7 +25,8 @@ async fn the_next_run_converges() {
     let (calls, wanted) = measure_clean_run(&etcd, &milvus).await;
     // the number of calls varies slightly between runs, so test a few more
     let deaths = (1..=calls + 4).flat_map(|call| Fault::DEATHS.map(|death| (call, death)));
-    let (etcd, milvus) = (&etcd, &milvus);
+    let etcd = &etcd;
+    let milvus = &milvus;
     futures::stream::iter(deaths)
         .for_each_concurrent(AT_ONCE, |(call, death)| async move {
             let (archive, faults) = FaultInjector::over(&Bucket::memory());
@@ -78,7 +79,8 @@ async fn any_fault_at_any_call_is_survived_or_reported() {
     let (calls, wanted) = measure_clean_run(&etcd, &milvus).await;
     let step = if std::env::var_os("EYRIE_LONG").is_some() { 1 } else { 3 };
     let cases = (1..=calls).step_by(step).flat_map(|call| Fault::ANSWERED.map(|fault| (call, fault)));
-    let (etcd, milvus) = (&etcd, &milvus);
+    let etcd = &etcd;
+    let milvus = &milvus;
     futures::stream::iter(cases)
         .for_each_concurrent(AT_ONCE, |(call, fault)| async move {
             let (archive, faults) = FaultInjector::over(&Bucket::memory());

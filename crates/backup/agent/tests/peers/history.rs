@@ -144,7 +144,8 @@ async fn history_that_is_compacted_is_a_named_gap_and_a_new_full_follows() {
 #[tokio::test]
 async fn a_damaged_index_stops_neither_the_next_run_nor_the_running_one() {
     let mut etcd = Etcd::start().await;
-    let (archive, milvus) = (Bucket::memory(), Bucket::memory());
+    let archive = Bucket::memory();
+    let milvus = Bucket::memory();
     let segment = Segment::recorded();
     segment.store(&milvus).await;
     let revision = segment.write(&mut etcd).await;
@@ -193,7 +194,8 @@ async fn the_first_of_two_writers_stops_and_says_who_took_over() {
 async fn an_object_that_vanished_is_a_hole_until_nothing_needs_it() {
     let mut etcd = Etcd::start().await;
     let segment = Segment::recorded();
-    let (milvus, archive) = (Bucket::memory(), Bucket::memory());
+    let milvus = Bucket::memory();
+    let archive = Bucket::memory();
     segment.store(&milvus).await;
     let lost = segment.objects.iter().map(|(path, _)| path).find(|path| path.contains("insert_log")).unwrap();
     // a required object
@@ -225,12 +227,15 @@ async fn an_object_that_vanished_is_a_hole_until_nothing_needs_it() {
 #[tokio::test]
 async fn an_index_whose_name_cannot_be_archived_stops_nothing() {
     for name in [b"a\x1bb", b"a\\b"] {
-        let (mut etcd, segment) = (Etcd::start().await, Segment::recorded());
-        let (milvus, archive) = (Bucket::memory(), Bucket::memory());
+        let mut etcd = Etcd::start().await;
+        let segment = Segment::recorded();
+        let milvus = Bucket::memory();
+        let archive = Bucket::memory();
         segment.store(&milvus).await;
         segment.write(&mut etcd).await;
         // a finished index with one file
-        let (key, index) = ("by-dev/meta/segment-index/1/2/3/4", b"\x08\x01\x10\x02\x18\x03(\x050\x04@\x01H\x03Z\x03");
+        let key = "by-dev/meta/segment-index/1/2/3/4";
+        let index = b"\x08\x01\x10\x02\x18\x03(\x050\x04@\x01H\x03Z\x03";
         etcd.put(key, [&index[..], name].concat()).await;
         let backup = backup(&etcd, Some(&milvus), &archive).await;
         take(&backup).await.unwrap();

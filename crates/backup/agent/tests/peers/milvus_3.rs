@@ -110,7 +110,9 @@ async fn restored(archive: &Bucket, keys: &Identities, timeline: Option<u32>, ro
 #[tokio::test]
 async fn a_segment_is_restored_with_what_its_manifest_lists_below_another_root() {
     let mut etcd = Etcd::start().await;
-    let (milvus, archive, dir) = (Bucket::memory(), Bucket::memory(), tempfile::tempdir().unwrap());
+    let milvus = Bucket::memory();
+    let archive = Bucket::memory();
+    let dir = tempfile::tempdir().unwrap();
     // the third is an interrupted change
     for version in 1..=3 {
         write(&milvus, &read_version(version)).await;
@@ -148,11 +150,13 @@ async fn a_manifest_is_asked_for_once() {
 
 #[tokio::test]
 async fn a_manifest_that_another_history_wrote_again_is_kept_for_each() {
-    let (archive, dir) = (Bucket::memory(), tempfile::tempdir().unwrap());
+    let archive = Bucket::memory();
+    let dir = tempfile::tempdir().unwrap();
     let histories = [read_version(2), read_segment(&["sorted", "flushed"], 2)];
     for files in &histories {
         // the second etcd is a different one, as after a restore of version 1
-        let (mut etcd, milvus) = (Etcd::start().await, Bucket::memory());
+        let mut etcd = Etcd::start().await;
+        let milvus = Bucket::memory();
         write(&milvus, files).await;
         commit(&mut etcd, 2).await;
         take(&of_bucket(&etcd, &milvus, &archive).await).await.unwrap();
@@ -166,7 +170,8 @@ async fn a_manifest_that_another_history_wrote_again_is_kept_for_each() {
 
 /// Restores a point in time; returns the report and the bucket with its objects.
 async fn restore_to_memory(archive: &Bucket, at: PointInTime) -> (RestoreReport, Bucket) {
-    let (bucket, dir) = (Bucket::memory(), tempfile::tempdir().unwrap());
+    let bucket = Bucket::memory();
+    let dir = tempfile::tempdir().unwrap();
     let target = ObjectsTarget { bucket: bucket.clone(), at: None, from: None, into_existing: false };
     let request = Request {
         point: RequestedPoint::named(at, None),
@@ -184,7 +189,8 @@ async fn restore_to_memory(archive: &Bucket, at: PointInTime) -> (RestoreReport,
 async fn while_a_key_is_of_an_unknown_kind_everything_below_the_root_is_archived_and_restored() {
     const TASK: &str = "by-dev/meta/datacoord-meta/reshard-task/7";
     let mut etcd = Etcd::start().await;
-    let (milvus, archive) = (Bucket::memory(), Bucket::memory());
+    let milvus = Bucket::memory();
+    let archive = Bucket::memory();
     let segment = Segment::recorded();
     segment.store(&milvus).await;
     let before = segment.write(&mut etcd).await;
@@ -251,7 +257,8 @@ async fn while_a_key_is_of_an_unknown_kind_everything_below_the_root_is_archived
 async fn unexplained_objects_stay_in_the_newest_point_when_the_bucket_loses_them() {
     const NOVEL: &str = "by-dev/novel/1";
     let mut etcd = Etcd::start().await;
-    let (milvus, archive) = (Bucket::memory(), Bucket::memory());
+    let milvus = Bucket::memory();
+    let archive = Bucket::memory();
     let segment = Segment::recorded();
     segment.store(&milvus).await;
     segment.write(&mut etcd).await;
@@ -275,7 +282,8 @@ async fn unexplained_objects_stay_in_the_newest_point_when_the_bucket_loses_them
 #[tokio::test]
 async fn an_older_milvus_gets_only_what_it_can_read() {
     let mut etcd = Etcd::start().await;
-    let (archive, dir) = (Bucket::memory(), tempfile::tempdir().unwrap());
+    let archive = Bucket::memory();
+    let dir = tempfile::tempdir().unwrap();
     etcd.put("by-dev/meta/session/version", "3.0.1").await;
     let unreadable = commit(&mut etcd, 2).await;
     let readable = SegmentInfo { id: 200, state: FLUSHED, storage_version: 2, ..SegmentInfo::default() };
@@ -329,10 +337,13 @@ async fn write_snapshot(etcd: &mut Etcd, milvus: &Bucket) {
 #[tokio::test]
 async fn a_snapshot_of_milvus_moves_with_all_paths_in_its_files() {
     let mut etcd = Etcd::start().await;
-    let (milvus, archive, dir) = (Bucket::memory(), Bucket::memory(), tempfile::tempdir().unwrap());
+    let milvus = Bucket::memory();
+    let archive = Bucket::memory();
+    let dir = tempfile::tempdir().unwrap();
     write_snapshot(&mut etcd, &milvus).await;
     take(&of_bucket(&etcd, &milvus, &archive).await).await.unwrap();
-    let (bucket, at) = (Bucket::memory(), Some(ObjectRoot::bucket("other/root")));
+    let bucket = Bucket::memory();
+    let at = Some(ObjectRoot::bucket("other/root"));
     let to = ObjectsTarget { bucket: bucket.clone(), at, from: None, into_existing: false };
     let mut expected = move_to("other/root", read_folder("mixed"));
     expected.extend(read_folder("moved").into_iter().filter(|(path, _)| path.starts_with("other/root/")));
@@ -368,14 +379,17 @@ async fn a_recorded_snapshot_of_local_storage_moves_to_a_folder_or_a_bucket() {
     const LOCAL_JSON: &str = "snapshots/471553902142030908/metadata/471553902142281991.json";
     let mut etcd = Etcd::start().await;
     etcd.put_recorded(include_str!("../../../../milvus/formats/tests/version_3/local.txt")).await;
-    let (milvus, archive, recorded) = (Bucket::memory(), Bucket::memory(), read_folder("local"));
+    let milvus = Bucket::memory();
+    let archive = Bucket::memory();
+    let recorded = read_folder("local");
     write(&milvus, &recorded).await;
     take(&backup(&etcd, Some(&milvus), &archive).await).await.unwrap();
 
     for (at, root, prefix) in
         [(ObjectRoot::folder("/new"), "/new", ""), (ObjectRoot::bucket("files"), "files", "files/")]
     {
-        let (bucket, dir) = (Bucket::memory(), tempfile::tempdir().unwrap());
+        let bucket = Bucket::memory();
+        let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("restored.db");
         let to = ObjectsTarget { bucket: bucket.clone(), at: Some(at), from: None, into_existing: false };
         let request = Request {
@@ -401,7 +415,9 @@ async fn a_recorded_snapshot_of_local_storage_moves_to_a_folder_or_a_bucket() {
 #[tokio::test]
 async fn a_snapshot_with_a_file_that_is_not_understood_loses_its_key_and_no_file() {
     let mut etcd = Etcd::start().await;
-    let (milvus, archive, dir) = (Bucket::memory(), Bucket::memory(), tempfile::tempdir().unwrap());
+    let milvus = Bucket::memory();
+    let archive = Bucket::memory();
+    let dir = tempfile::tempdir().unwrap();
     write_snapshot(&mut etcd, &milvus).await;
     milvus.put(&format!("files/{AVRO}"), "of tomorrow").await.unwrap();
     take(&of_bucket(&etcd, &milvus, &archive).await).await.unwrap();
@@ -419,7 +435,8 @@ async fn a_snapshot_with_a_file_that_is_not_understood_loses_its_key_and_no_file
 #[tokio::test]
 async fn a_series_of_short_backups_completes_the_merges_of_the_index() {
     let mut etcd = Etcd::start().await;
-    let (milvus, archive) = (Bucket::memory(), Bucket::memory());
+    let milvus = Bucket::memory();
+    let archive = Bucket::memory();
     let files = read_version(1);
     write(&milvus, &files).await;
     let manifest = |version: u32| format!("{FOLDER}/_metadata/manifest-{version}.avro");

@@ -311,7 +311,8 @@ async fn archived_files_that_a_new_release_has_moved_are_restored_to_their_new_p
     std::fs::remove_file(local.path("milvus").join(INSERT_LOG)).unwrap();
     local.write(&moved, "rows");
     local.etcd.put("by-dev/meta/session/version", "3.0.3").await;
-    let (job, target) = (local.take_backup().await, local.path("target"));
+    let job = local.take_backup().await;
+    let target = local.path("target");
 
     local.restore(&job).await;
     assert_eq!(list_logs(&target).await, [moved.as_str(), INSERT_LOG, STATS_LOG]);
@@ -327,7 +328,8 @@ async fn archived_files_that_a_new_release_has_moved_are_restored_to_their_new_p
 async fn a_rollback_after_an_upgrade_leaves_no_file_in_both_places() {
     let mut local = Local::start("3.0.0").await;
     local.add_segment_with_rows_at(&format!("data/milvus/{INSERT_LOG}")).await;
-    let (job, target) = (local.take_backup().await, local.path("target"));
+    let job = local.take_backup().await;
+    let target = local.path("target");
     std::fs::create_dir(&target).unwrap();
     std::fs::write(target.join(MIGRATION_LOCK), "").unwrap();
 

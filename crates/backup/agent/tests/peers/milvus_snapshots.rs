@@ -122,7 +122,8 @@ async fn a_snapshot_stays_if_only_the_metadata_of_local_storage_is_restored() {
 async fn rows_that_only_a_snapshot_names_are_restored() {
     let source = Source::start(OLD_LOG).await;
     source.folder.put(OLD_LOG, "old rows").await.unwrap();
-    let (archive, bucket) = (source.back_up().await, Bucket::memory());
+    let archive = source.back_up().await;
+    let bucket = Bucket::memory();
     let objects = ObjectMode::Restore(describe_target(&bucket, ObjectRoot::bucket("files")));
 
     let (report, _) = restore(&archive, objects, false).await;
@@ -133,7 +134,8 @@ async fn rows_that_only_a_snapshot_names_are_restored() {
 
 #[test]
 fn a_log_that_only_a_snapshot_names_is_required_but_not_by_the_segment() {
-    let (at, roots) = (ObjectRoot::folder(FOLDER), Roots::new("by-dev"));
+    let at = ObjectRoot::folder(FOLDER);
+    let roots = Roots::new("by-dev");
     let log = ObjectName::parse_log(LOG).unwrap();
     let mut references = References::new(roots, at);
     let segment = SegmentInfo { id: 201, state: DROPPED, storage_version: 2, ..SegmentInfo::default() };

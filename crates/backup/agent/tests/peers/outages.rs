@@ -44,7 +44,8 @@ impl Line {
         let (cut, is_cut) = watch::channel(false);
         tokio::spawn(async move {
             while let Ok((mut client, _)) = listener.accept().await {
-                let (server, mut is_cut) = (server.clone(), is_cut.clone());
+                let server = server.clone();
+                let mut is_cut = is_cut.clone();
                 tokio::spawn(async move {
                     if *is_cut.borrow() {
                         return;
@@ -154,7 +155,8 @@ async fn lose_the_source(etcd: &mut Etcd, line: &Line, tail: &Tail) -> i64 {
 
 #[tokio::test]
 async fn what_was_written_while_the_source_was_away_is_archived_when_it_returns() {
-    let (mut etcd, dir) = (Etcd::start().await, tempfile::tempdir().unwrap());
+    let mut etcd = Etcd::start().await;
+    let dir = tempfile::tempdir().unwrap();
     let line = Line::to(&etcd.endpoint).await;
     let tail = Tail::start(dir.path(), source(&line.endpoint)).await;
     let first = lose_the_source(&mut etcd, &line, &tail).await;
@@ -172,7 +174,8 @@ async fn what_was_written_while_the_source_was_away_is_archived_when_it_returns(
 
 #[tokio::test]
 async fn history_that_was_compacted_while_the_source_was_away_is_a_gap_with_a_full_behind_it() {
-    let (mut etcd, dir) = (Etcd::start().await, tempfile::tempdir().unwrap());
+    let mut etcd = Etcd::start().await;
+    let dir = tempfile::tempdir().unwrap();
     let line = Line::to(&etcd.endpoint).await;
     let tail = Tail::start(dir.path(), source(&line.endpoint)).await;
     let first = lose_the_source(&mut etcd, &line, &tail).await;
@@ -193,7 +196,8 @@ async fn history_that_was_compacted_while_the_source_was_away_is_a_gap_with_a_fu
 /// An unmounted disk leaves an empty directory that accepts writes.
 #[tokio::test]
 async fn an_archive_whose_disk_was_away_continues_where_it_was() {
-    let (mut etcd, dir) = (Etcd::start().await, tempfile::tempdir().unwrap());
+    let mut etcd = Etcd::start().await;
+    let dir = tempfile::tempdir().unwrap();
     let tail = Tail::start(dir.path(), source(&etcd.endpoint)).await;
     let first = etcd.put("a", "before").await;
     tail.until_archived(first).await;
@@ -217,7 +221,8 @@ async fn an_archive_whose_disk_was_away_continues_where_it_was() {
 /// etcd 3.5.1 loses its auth tokens on restart, and returns `permission denied` for a watch with an old one.
 #[tokio::test]
 async fn a_member_that_forgot_the_login_is_followed_again() {
-    let (mut etcd, dir) = (Etcd::start().await, tempfile::tempdir().unwrap());
+    let mut etcd = Etcd::start().await;
+    let dir = tempfile::tempdir().unwrap();
     let secret = dir.path().join("password");
     std::fs::write(&secret, "of-root").unwrap();
     let root = enforce_users(&etcd.endpoint).await;
@@ -242,7 +247,8 @@ async fn enforce_users(endpoint: &str) -> Client {
     let mut config = ClientConfig::new(vec![Address::new(endpoint)], tls);
     let channel = Client::new(config.clone()).await.unwrap().channel(None).await.unwrap();
     let mut auth = AuthClient::new(channel);
-    let (name, password) = ("root".to_owned(), "of-root".to_owned());
+    let name = "root".to_owned();
+    let password = "of-root".to_owned();
     let user = AuthUserAddRequest { name: name.clone(), password: password.clone(), ..AuthUserAddRequest::default() };
     auth.user_add(user).await.unwrap();
     auth.role_add(AuthRoleAddRequest { name: name.clone() }).await.unwrap();

@@ -79,7 +79,8 @@ async fn a_ring_opens_only_for_the_added_key_and_has_only_the_keys_that_it_names
 
 #[tokio::test]
 async fn segments_that_are_merged_during_a_backup_stay_encrypted() {
-    let (mut etcd, bucket) = (Etcd::start().await, Bucket::memory());
+    let mut etcd = Etcd::start().await;
+    let bucket = Bucket::memory();
     let mut job = common::backup(&etcd, None, &bucket).await;
     job.seal_to = Identities::generate().to_recipients();
     job.config.tail.segment_bytes = 1 << 19;

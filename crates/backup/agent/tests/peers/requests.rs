@@ -25,7 +25,8 @@ const CLOCK: &str = "by-dev/kv/gid/timestamp";
 
 #[tokio::test]
 async fn a_segment_costs_one_put_while_changes_arrive() {
-    let (mut etcd, archive) = (Etcd::start().await, Bucket::memory());
+    let mut etcd = Etcd::start().await;
+    let archive = Bucket::memory();
     let (tail, calls) = start_tail(&etcd, &archive, None).await;
     let segments = change_ten_times(&mut etcd, &archive, &calls).await;
     let files = puts(&calls, "tail/");
@@ -52,7 +53,8 @@ async fn a_segment_costs_one_put_while_changes_arrive() {
 
 #[tokio::test]
 async fn format_1_has_a_file_for_each_segment() {
-    let (mut etcd, archive) = (Etcd::start().await, Bucket::memory());
+    let mut etcd = Etcd::start().await;
+    let archive = Bucket::memory();
     let (_tail, calls) = start_tail(&etcd, &archive, Some(1)).await;
     let segments = change_ten_times(&mut etcd, &archive, &calls).await;
     let catalog = must_be_whole(&archive).await;
@@ -63,7 +65,8 @@ async fn format_1_has_a_file_for_each_segment() {
 /// Ten times as fast as a real Milvus and the default settings.
 #[tokio::test]
 async fn an_idle_milvus_costs_few_puts_and_loses_no_revision() {
-    let (mut etcd, archive) = (Etcd::start().await, Bucket::memory());
+    let mut etcd = Etcd::start().await;
+    let archive = Bucket::memory();
     let (_tail, calls) = start_tail(&etcd, &archive, None).await;
     let mut run_clock = async |ticks: u32| {
         for tick in 0..ticks {
@@ -111,7 +114,8 @@ fn a_pause_of_the_backup_is_not_hidden_in_an_idle_segment() {
 
 /// The seconds at which segments are cut, if Milvus saves its clock at the seconds `ticks`.
 fn cuts(ticks: impl Iterator<Item = u64>, real_change_at: u64) -> Vec<u64> {
-    let (start, ticks): (_, Vec<u64>) = (Instant::now(), ticks.collect());
+    let start = Instant::now();
+    let ticks: Vec<u64> = ticks.collect();
     let mut batcher = SegmentBatcher::new(1 << 20, Duration::from_secs(1)).idle_for(Duration::from_millis(IDLE_AGE_MS));
     let is_cut = |secs: &u64| {
         let now = start + Duration::from_secs(*secs);

@@ -38,7 +38,8 @@ async fn every_revision_is_restored_with_all_that_etcd_knows_of_its_keys() {
     etcd.put("kept", "from before").await;
     let backup = backup(&etcd, None, &archive).await;
     take(&backup).await.unwrap();
-    let (source, first) = (backup.source.clone(), etcd.put("key-0", "x").await);
+    let source = backup.source.clone();
+    let first = etcd.put("key-0", "x").await;
     let (stop, stopped) = oneshot::channel::<()>();
     let tail = tokio::spawn(async move {
         backup.run(Until::Stopped, &OpenOptions::default(), async { drop(stopped.await) }).await
@@ -104,7 +105,8 @@ async fn a_time_is_the_newest_revision_that_was_received_by_then() {
     stop.send(()).unwrap();
     tail.await.unwrap().unwrap();
     let catalog = common::must_be_whole(&archive).await;
-    let (nobody, dir) = (Identities::default(), tempfile::tempdir().unwrap());
+    let nobody = Identities::default();
+    let dir = tempfile::tempdir().unwrap();
     let mut heard = Vec::new();
     for piece in catalog.current().tail.values() {
         let files = open_archive(&archive, &nobody).hold_as_read().await;
@@ -162,7 +164,10 @@ async fn killed_at_any_call_the_same_request_does_the_rest() {
     let of_target = (1..=faults.calls()).map(|call| (call, false));
     let of_archive = (1..=reads.calls()).map(|call| (call, true));
     let deaths = of_target.chain(of_archive).flat_map(|(call, of)| Fault::DEATHS.map(|death| (call, of, death)));
-    let (archive, dir, expected, done) = (&archive, dir.path(), &expected, &done);
+    let archive = &archive;
+    let dir = dir.path();
+    let expected = &expected;
+    let done = &done;
     futures::stream::iter(deaths)
         .for_each_concurrent(AT_ONCE, |(call, of_archive, death)| async move {
             let (target, writes) = FaultInjector::over(&Bucket::memory());
@@ -205,8 +210,11 @@ async fn whatever_happens_to_any_call_the_result_is_right_or_an_error() {
     let expected = contents(&clean).await;
     let calls = (1..=writes.calls()).map(|call| (call, false)).chain((1..=reads.calls()).map(|call| (call, true)));
     let cases: Vec<_> = calls.flat_map(|(call, of)| Fault::ANSWERED.map(|fault| (call, of, fault))).collect();
-    let (mut right, mut wrong) = (0, 0);
-    let (archive, expected, objects) = (&archive, &expected, &objects);
+    let mut right = 0;
+    let mut wrong = 0;
+    let archive = &archive;
+    let expected = &expected;
+    let objects = &objects;
     let mut tried = futures::stream::iter(cases)
         .map(|(call, of_archive, fault)| async move {
             let (target, writes) = FaultInjector::over(&Bucket::memory());
@@ -299,7 +307,8 @@ async fn a_store_that_appears_after_the_plan_is_refused_and_stays() {
 #[tokio::test]
 async fn without_the_key_nothing_is_touched() {
     let dir = tempfile::tempdir().unwrap();
-    let (mine, other) = (dir.path().join("mine.key"), dir.path().join("other.key"));
+    let mine = dir.path().join("mine.key");
+    let other = dir.path().join("other.key");
     let recipient = keygen(&mine, "today").unwrap();
     keygen(&other, "today").unwrap();
     let (_etcd, archive, _) = milvus_archive(Recipients::parse([recipient.to_string().as_str()]).unwrap()).await;
@@ -333,7 +342,8 @@ async fn without_the_key_nothing_is_touched() {
 #[tokio::test]
 async fn objects_sealed_to_a_key_that_is_not_given_are_found_before_anything_is_written() {
     let dir = tempfile::tempdir().unwrap();
-    let (first, second) = (dir.path().join("1.key"), dir.path().join("2.key"));
+    let first = dir.path().join("1.key");
+    let second = dir.path().join("2.key");
     let recipients = |path: &Path| Recipients::parse([keygen(path, "today").unwrap().to_string().as_str()]).unwrap();
     let (mut etcd, archive, _) = milvus_archive(recipients(&first)).await;
     // from here on everything is encrypted to another key, including a new full snapshot
@@ -467,7 +477,9 @@ async fn what_is_in_the_way_stays_and_what_is_damaged_is_replaced_when_asked_for
     restore(&archive, whole(dir.path(), "first", &target)).await.unwrap();
     let whole_target = contents(&target).await;
     let keys: Vec<&String> = whole_target.keys().collect();
-    let (damaged, cut, gone) = (keys[0], keys[1], keys[2]);
+    let damaged = keys[0];
+    let cut = keys[1];
+    let gone = keys[2];
     let bytes = target.read(damaged).await.unwrap();
     target.put(damaged, vec![7; bytes.len()]).await.unwrap();
     target.put(cut, vec![7]).await.unwrap();
@@ -533,7 +545,8 @@ async fn milvus_moves_to_another_root_and_nothing_else_does() {
     let done = restore(&archive, to("moved", Some(moved))).await.unwrap();
     assert_eq!(done.final_revision.0, done.revision.0 + 1, "changes are one revision later");
     restore(&archive, to("was", None)).await.unwrap();
-    let (was, now) = (live_keys(&file("was")), live_keys(&file("moved")));
+    let was = live_keys(&file("was"));
+    let now = live_keys(&file("moved"));
     assert!(was.iter().filter(|key| key.starts_with("by-dev/")).count() >= 3, "{was:?}");
     let expected: std::collections::BTreeSet<String> = was
         .iter()

@@ -63,7 +63,8 @@ impl Archived {
         etcd.put("by-dev/meta/root-coord/database/collection-info/1/100", collection().encode_to_vec()).await;
         etcd.put(SEGMENT_KEY, info().encode_to_vec()).await;
         let [milvus_url, archive_url] = ["milvus", "archive"].map(|what| format!("memory:storage-3-{name}-{what}"));
-        let (milvus, archive) = (Bucket::at(&milvus_url).unwrap(), Bucket::at(&archive_url).unwrap());
+        let milvus = Bucket::at(&milvus_url).unwrap();
+        let archive = Bucket::at(&archive_url).unwrap();
         for (path, content) in files {
             milvus.put(path, content.clone()).await.unwrap();
         }
@@ -143,7 +144,8 @@ async fn one_repair_restores_a_lost_manifest_and_the_files_that_it_lists() {
         archived.milvus.delete(path).await.unwrap();
     }
 
-    let (identities, reporter) = (Identities::default(), Reporter::none());
+    let identities = Identities::default();
+    let reporter = Reporter::none();
     let prepared = heal::prepare(&archived.config, &identities, HealRequest::default(), &reporter).await.unwrap();
     let report = prepared.run(&reporter).await.unwrap();
 

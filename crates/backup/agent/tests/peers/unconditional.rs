@@ -20,7 +20,8 @@ fn plain() -> Bucket {
 #[tokio::test]
 async fn a_milvus_is_taken_and_followed_there() {
     let mut etcd = Etcd::start().await;
-    let (archive, milvus) = (plain(), Bucket::memory());
+    let archive = plain();
+    let milvus = Bucket::memory();
     let segment = Segment::recorded();
     segment.store(&milvus).await;
     let revision = segment.write(&mut etcd).await;

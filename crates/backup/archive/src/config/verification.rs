@@ -33,7 +33,8 @@ pub struct ArchiveVolume {
 
 /// What the jobs `verify` and `verify-data` download in 30 days, without listings and the catalog.
 pub fn verification_reads_per_month(agent: &AgentSection, archive: &ArchiveVolume) -> Volume {
-    let (samples, passes) = (runs_per_month(&agent.verify), runs_per_month(&agent.verify_data));
+    let samples = runs_per_month(&agent.verify);
+    let passes = runs_per_month(&agent.verify_data);
     let parts = [
         (archive.objects, passes + samples * f64::from(agent.sampled_percent()) / 100.0),
         (archive.rows, passes + samples / f64::from(ROWS_SAMPLED)),
@@ -46,7 +47,8 @@ pub fn verification_reads_per_month(agent: &AgentSection, archive: &ArchiveVolum
 }
 
 fn runs_per_month(when: &When) -> f64 {
-    let (mut runs, mut at) = (0, YEAR_BEGINS_MS);
+    let mut runs = 0;
+    let mut at = YEAR_BEGINS_MS;
     while let Some(next) = when.next(at, Zone::Utc).filter(|next| *next <= YEAR_BEGINS_MS + YEAR_MS) {
         (runs, at) = (runs + 1, next);
         if runs == RUNS_COUNTED_MAX {

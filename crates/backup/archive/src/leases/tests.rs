@@ -45,7 +45,8 @@ async fn a_read_after_a_release_holds_its_point_again() {
 #[tokio::test]
 async fn reads_renew_the_lease_on_everything() {
     let (folder, bucket) = create_archive().await;
-    let (files, name) = (unguarded::open(&bucket).holding_at_once().hold_as_read().await, names::record(Seq(1)));
+    let files = unguarded::open(&bucket).holding_at_once().hold_as_read().await;
+    let name = names::record(Seq(1));
     assert!(!bucket.has_any(FOLDER).await.unwrap());
 
     files.bucket_for(Read::File(&name)).await;
@@ -94,7 +95,8 @@ async fn a_release_that_cancels_the_write_of_a_lease_lets_no_read_pass() {
 #[tokio::test]
 async fn a_cancelled_execution_leaves_no_point_that_only_seems_held() {
     let (_folder, bucket) = create_archive().await;
-    let (archive, reporter) = (unguarded::open(&bucket).holding_at_once(), Reporter::none());
+    let archive = unguarded::open(&bucket).holding_at_once();
+    let reporter = Reporter::none();
     let busy = archive.leases.written.lock().await;
     assert!(archive.hold_all(&[POINT], &reporter).now_or_never().is_none());
     drop(busy);
@@ -157,7 +159,8 @@ fn an_archive_does_not_follow_a_connection_to_another_server() {
 #[tokio::test]
 async fn a_read_that_is_no_longer_polled_blocks_no_other() {
     let (_folder, bucket) = create_archive().await;
-    let (files, name) = (unguarded::open(&bucket).holding_at_once().hold_as_read().await, names::record(Seq(1)));
+    let files = unguarded::open(&bucket).holding_at_once().hold_as_read().await;
+    let name = names::record(Seq(1));
     let mut stalled = Box::pin(files.bucket_for(Read::File(&name)));
     assert!(stalled.as_mut().now_or_never().is_none());
 
@@ -169,7 +172,8 @@ async fn a_read_that_is_no_longer_polled_blocks_no_other() {
 #[tokio::test]
 async fn a_lease_that_is_being_written_when_its_archive_is_dropped_is_removed() {
     let (_folder, bucket) = create_archive().await;
-    let (archive, files) = (unguarded::open(&bucket).holding_at_once(), KeptFiles::default());
+    let archive = unguarded::open(&bucket).holding_at_once();
+    let files = KeptFiles::default();
     let leases = Arc::downgrade(&archive.leases);
     assert!(archive.hold_for_reading(Leased::Everything, &files).now_or_never().is_none());
     let began = Instant::now();
@@ -190,7 +194,8 @@ async fn a_lease_that_is_being_written_when_its_archive_is_dropped_is_removed() 
 #[tokio::test]
 async fn an_execution_holds_what_its_plan_has_read_without_a_lease() {
     let (_folder, bucket) = create_archive().await;
-    let (files, name) = (unguarded::open(&bucket).hold(POINT).await, names::record(Seq(1)));
+    let files = unguarded::open(&bucket).hold(POINT).await;
+    let name = names::record(Seq(1));
     files.bucket_for(Read::File(&name)).await;
     assert!(!bucket.has_any(FOLDER).await.unwrap());
 

@@ -93,7 +93,8 @@ impl RowCache {
 
     /// Stops at the first failure that is not that of a single file.
     async fn download_all(&self, archive: &Bucket, places: Vec<(Stored, Extent)>) -> Result<()> {
-        let (mut small, mut large) = (Vec::new(), Vec::new());
+        let mut small = Vec::new();
+        let mut large = Vec::new();
         for (file, extent) in places {
             let group = if file.len <= ROWS_SMALL_FILE_LEN_MAX { &mut small } else { &mut large };
             group.push(self.download(archive, file, extent));
@@ -163,7 +164,8 @@ impl CacheState {
 
     /// The files that it has, and the others.
     fn find(&self, archive: &Bucket, files: Vec<Stored>) -> (BTreeMap<StoredPath, Extent>, Vec<Stored>) {
-        let (mut cached, mut others) = (BTreeMap::new(), Vec::new());
+        let mut cached = BTreeMap::new();
+        let mut others = Vec::new();
         for file in files {
             if let Some(extent) = self.files.get(&key_of(archive, &file)) {
                 cached.insert(file.path, extent.clone());

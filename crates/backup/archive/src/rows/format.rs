@@ -68,7 +68,8 @@ pub(crate) fn decode_head(mut head: &[u8]) -> Result<Vec<RowCount>> {
         return Err(Error::new(ErrorKind::Damaged, "this is not a file of the row log"));
     }
     head.advance(MAGIC.len());
-    let (version, counts) = (head.get_u32_le(), head.get_u32_le());
+    let version = head.get_u32_le();
+    let counts = head.get_u32_le();
     if version != VERSION {
         let cause =
             format!("the file of the row log has version {version}; this version of eyrie reads only version 1");
@@ -122,8 +123,10 @@ pub fn encode_message(out: &mut Vec<u8>, channel: &str, time: HybridTs, message:
 pub fn decode_messages(mut rest: Bytes) -> Option<Vec<(String, Message)>> {
     let mut messages = Vec::new();
     while rest.has_remaining() {
-        let (channel, id) = (take_text(&mut rest)?, take_bytes(&mut rest)?);
-        let (_time, count) = (rest.try_get_u64_le().ok()?, rest.try_get_u32_le().ok()?);
+        let channel = take_text(&mut rest)?;
+        let id = take_bytes(&mut rest)?;
+        let _time = rest.try_get_u64_le().ok()?;
+        let count = rest.try_get_u32_le().ok()?;
         let mut properties = BTreeMap::new();
         for _ in 0..count {
             properties.insert(take_text(&mut rest)?, take_text(&mut rest)?);

@@ -150,7 +150,8 @@ impl Writer {
     fn new(bucket: &Bucket, catalog: Catalog, me: WriterId, options: &OpenOptions) -> Self {
         let pin = options.pin.clone();
         let pin_error = pin.as_ref().and_then(|pin| pin.read().err());
-        let (bucket, wrote_at) = (bucket.clone(), Instant::now());
+        let bucket = bucket.clone();
+        let wrote_at = Instant::now();
         Self {
             bucket,
             catalog,

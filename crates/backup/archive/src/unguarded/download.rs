@@ -130,7 +130,8 @@ pub(crate) async fn decoded(
     entry: &Entry,
     identities: &Identities,
 ) -> Result<BoxStream<'static, Result<Bytes>>> {
-    let (stored, encoding) = (reading.bytes.map_err(Error::from), Encoding::of(&entry.stored.path));
+    let stored = reading.bytes.map_err(Error::from);
+    let encoding = Encoding::of(&entry.stored.path);
     if encoding == Encoding::default() {
         return Ok(stored.boxed());
     }

@@ -30,7 +30,8 @@ const RECORDS_SEARCHED_MAX: usize = 1000;
 /// [`ErrorKind::IndexDamaged`]: an index file is missing or damaged. Errors of the bucket.
 #[boxed]
 pub async fn read_index(bucket: &Bucket, catalog: &Catalog) -> Result<Index> {
-    let (bucket, mut index) = (&prefetch_index(bucket, catalog).await, Index::new());
+    let bucket = &prefetch_index(bucket, catalog).await;
+    let mut index = Index::new();
     for (_, piece) in catalog.pieces() {
         read_lines(bucket, &piece.stored, &mut |lines| index.take(lines)).await.map_err(of_index)?;
     }

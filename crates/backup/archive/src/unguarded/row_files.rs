@@ -21,7 +21,8 @@ use crate::{Error, ErrorKind, Result};
 pub async fn write(archive: &Bucket, to: &Recipients, timeline: TimelineId, part: Part) -> Result<RowFile> {
     let Part { number, oldest_ms, before_ms, newest_ms, counts, content } = part;
     let sealed = seal(split_into_blocks(content.into()), to, Compress::IfItPays, None).await?;
-    let (encoding, blocks) = (sealed.encoding, sealed.bytes.try_collect::<Vec<Bytes>>().await?);
+    let encoding = sealed.encoding;
+    let blocks = sealed.bytes.try_collect::<Vec<Bytes>>().await?;
 
     let frame = Bytes::from(format::encode_frame(encoding, blocks.iter().map(Bytes::len).sum()));
     let parts = futures::stream::iter(std::iter::once(frame).chain(blocks).map(Ok));

@@ -57,6 +57,7 @@ pub(super) async fn find_inconsistency(bucket: &Bucket, catalog: &Catalog, index
 
 /// Describes the difference if the catalog counts more or fewer objects.
 pub(super) fn find_miscount(catalog: &Catalog, index: &Index) -> Option<String> {
-    let (read, counted) = (index.len() as u64, catalog.totals().objects);
+    let read = index.len() as u64;
+    let counted = catalog.totals().objects;
     (read != counted).then(|| format!("the object index has {read} objects, but the catalog counts {counted}"))
 }

@@ -108,7 +108,8 @@ pub(crate) async fn check_recipients(
     if !catalog.is_format_2() || recipients.is_empty() {
         return Ok(());
     }
-    let (keys, recipients) = (key_rings::read_state(bucket, catalog).await?, recipients.texts());
+    let keys = key_rings::read_state(bucket, catalog).await?;
+    let recipients = recipients.texts();
     if let Some(exposure) = keys.find_exposure(&recipients) {
         let cause = format!("{exposure}. The removed key could read this backup");
         return Err(Error::new(ErrorKind::Config, cause).advise(advice!(

@@ -77,7 +77,8 @@ pub async fn extend_if_due(archive: &Archive, lock: Option<ObjectLock>, reporter
 /// A file could not be locked. The next pass then tries the same files again.
 #[boxed]
 pub async fn extend(archive: &Archive, lock: ObjectLock, reporter: &Reporter) -> Result<ExtendedLocks> {
-    let (bucket, last) = (archive.unguarded().bucket(), read_last_pass(archive, lock).await?);
+    let bucket = archive.unguarded().bucket();
+    let last = read_last_pass(archive, lock).await?;
     let pass = begin_pass(bucket, lock);
 
     let mut files = 0;

@@ -45,7 +45,8 @@ pub async fn repair_from(archive: &Archive, other: &Bucket, report: &Report) -> 
     });
     let objects = plan_objects(&readable_index(bucket, &own).await?, &readable_index(other, &theirs).await?, &paths);
 
-    let (mut count, mut repaired) = (0, Vec::new());
+    let mut count = 0;
+    let mut repaired = Vec::new();
     let mut packs_with_losses = BTreeSet::new();
     let mut take = |file: FileCopy, outcome: Transfer| match outcome {
         Transfer::Unusable(_) => packs_with_losses.extend(pack_of(&file.to)),

@@ -102,7 +102,8 @@ impl TrafficMeter {
     /// # Errors
     /// The bucket failed.
     pub async fn store(&mut self) -> Result<()> {
-        let (now, mut buckets) = (Instant::now(), self.buckets.clone());
+        let now = Instant::now();
+        let mut buckets = self.buckets.clone();
         let mut added = Vec::new();
         for (name, config, stored) in &mut buckets {
             let before = std::mem::replace(stored, count(config));

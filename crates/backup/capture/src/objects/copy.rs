@@ -245,7 +245,8 @@ impl Copier {
             && self.to.is_conditional().await.map_err(failed)?
             && self.to.create(name.as_str(), file.clone()).await.map_err(failed)? != Created::Conflict;
         if !is_created {
-            let (version, encoding) = (names::object_version(&name), Encoding::of(&name));
+            let version = names::object_version(&name);
+            let encoding = Encoding::of(&name);
             name = names::object_file(&copied.source, Some(new_nonce()), version, encoding).map_err(invalid_name)?;
             self.to.put(name.as_str(), file).await.map_err(failed)?;
         }

@@ -36,7 +36,8 @@ impl Mirror {
             return;
         }
 
-        let (bucket, archive) = (self.copier.from.clone(), find_inside(&self.copier.from, &self.copier.to));
+        let bucket = self.copier.from.clone();
+        let archive = find_inside(&self.copier.from, &self.copier.to);
         self.jobs.spawn(async move {
             let began = Instant::now();
             let listed = list_everything(&bucket, &root, archive.as_deref()).await;

@@ -61,7 +61,8 @@ pub(crate) async fn check_again(
     let changed = tracker.has_any_in_use();
     for lost in &all {
         let error = lost.error(milvus, kept);
-        let (what, next) = (error.what(), error.next_step());
+        let what = error.what();
+        let next = error.next_step();
         if lost.archived {
             reporter.warn(format!(
                 "{what}. The archive has these objects. If Milvus's bucket was lost, stop Milvus, then run: {restore}. \

@@ -117,7 +117,8 @@ enum Finished {
 impl Mirror {
     /// A mirror from one bucket to the archive's; `tracker` has the state of the history.
     pub fn new(tracker: ObjectTracker, from: Bucket, to: Bucket, seal_to: Recipients, parallel: usize) -> Self {
-        let (from, to) = (from.with_purpose(Purpose::Objects), to.with_purpose(Purpose::Objects));
+        let from = from.with_purpose(Purpose::Objects);
+        let to = to.with_purpose(Purpose::Objects);
         let to_repair = tracker.damaged.clone().into();
         let now = Instant::now();
         Self {
@@ -308,7 +309,8 @@ impl Mirror {
     /// A copy failed permanently.
     #[boxed]
     pub async fn next(&mut self) -> Result<()> {
-        let (is_waiting, is_comparing) = (self.is_waiting_for_index(), self.tracker.is_comparing());
+        let is_waiting = self.is_waiting_for_index();
+        let is_comparing = self.tracker.is_comparing();
         let read = OptionFuture::from(self.reads.as_mut().map(IndexReads::next));
         let ended = tokio::select! {
             biased;

@@ -80,7 +80,8 @@ impl Mirror {
 
     fn store_pack(&mut self) {
         let Some(OpenPack { writer, objects, .. }) = self.packing.filling.take() else { return };
-        let (id, bucket) = (writer.id(), self.copier.to.clone());
+        let id = writer.id();
+        let bucket = self.copier.to.clone();
         self.packing.storing.insert(id);
         self.jobs.spawn(async move { Finished::Pack(id, objects, writer.store(&bucket).await.map_err(of_upload)) });
     }

@@ -119,7 +119,8 @@ impl Follower {
         let is_streaming = positions.keys.is_streaming();
         let first_kind = positions.kind;
 
-        let (mut marks, mut empty) = (Vec::new(), Vec::new());
+        let mut marks = Vec::new();
+        let mut empty = Vec::new();
         let mut lacks_until_ms = None;
         for channel in positions.channels.clone() {
             // its checkpoints may be past the announcement

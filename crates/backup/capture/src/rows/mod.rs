@@ -305,7 +305,8 @@ impl Follower {
             self.are_positions_stale = false;
         }
 
-        let (key, mut clock_ms) = (LogPositions::clock_key(&self.roots), 0_u64);
+        let key = LogPositions::clock_key(&self.roots);
+        let mut clock_ms = 0_u64;
         let read = self.backup.source.pairs_now(key.as_bytes(), |pair| {
             clock_ms = LogPositions::read_clock_ms(&pair.value).unwrap_or(0);
         });

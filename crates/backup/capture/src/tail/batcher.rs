@@ -86,7 +86,8 @@ impl SegmentBatcher {
 
     /// The next segment: the oldest revisions up to the configured size, at least one. Empty if none is pending.
     pub fn next_segment(&mut self) -> Vec<RevisionChanges> {
-        let (mut piece, mut len) = (Vec::new(), 0);
+        let mut piece = Vec::new();
+        let mut len = 0;
         while len < self.len_max
             && let Some((_, weight, revised)) = self.waiting.pop_front()
         {
@@ -120,7 +121,8 @@ mod tests {
 
     #[test]
     fn a_piece_is_due_by_age_or_by_size() {
-        let (start, second) = (Instant::now(), Duration::from_secs(1));
+        let start = Instant::now();
+        let second = Duration::from_secs(1);
         let mut batcher = SegmentBatcher::new(1000, second);
         assert!(!batcher.is_due(start + second));
         batcher.push(revised(1, 100), start);

@@ -335,7 +335,8 @@ impl<'a> Run<'a> {
                 mirror
             }
             none => {
-                let (from, to) = (milvus.bucket.clone(), backup.bucket().clone());
+                let from = milvus.bucket.clone();
+                let to = backup.bucket().clone();
                 none.insert(Mirror::new(tracker, from, to, backup.seal_to.clone(), milvus.parallel))
             }
         };
@@ -356,7 +357,8 @@ impl<'a> Run<'a> {
 
     /// Lets a mirror that has just started use what shards have copied for the first backup.
     async fn adopt_from_shards(&mut self, milvus: &MilvusBucket) -> Result<()> {
-        let (backup, catalog) = (self.backup, self.writer.catalog());
+        let backup = self.backup;
+        let catalog = self.writer.catalog();
         let files = shards::pending_receipts(backup.bucket(), catalog).await?;
         let Some(mirror) = self.mirror.as_mut().filter(|_| !files.is_empty()) else { return Ok(()) };
 
@@ -369,7 +371,8 @@ impl<'a> Run<'a> {
             // a run that continues an earlier one begins at an older revision than the shards have seen
             let newest = backup.source.fit_members().await?.into_iter().map(|member| member.revision).max();
             let until = newest.unwrap_or_default().max(mirror.tracker().tracked_to());
-            let (prefix, may_delete) = (milvus.objects_at.prefix(), !backup.config.append_only);
+            let prefix = milvus.objects_at.prefix();
+            let may_delete = !backup.config.append_only;
             mirror.adopt_from_shards(files, prefix, until, catalog.clone(), may_delete, backup.reporter.clone());
         }
         Ok(())

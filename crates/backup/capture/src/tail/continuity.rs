@@ -46,7 +46,8 @@ async fn find_other_milvus(source: &Source, line: &Timeline, revision: Revision)
     for root in roots {
         // Milvus's default folder has few keys, and is searched first
         for prefix in [format!("{root}/meta/root-coord"), root.clone()] {
-            let (first, end) = (format!("{prefix}/"), format!("{prefix}0"));
+            let first = format!("{prefix}/");
+            let end = format!("{prefix}0");
             let read = source.keys_between(first.as_bytes(), end.as_bytes(), |pair| {
                 is_found |= endings.iter().any(|ending| pair.key.ends_with(ending.as_bytes()));
             });

@@ -16,7 +16,9 @@ use crate::snapshot::FullSnapshot;
 
 impl Run<'_> {
     pub(super) async fn record_full(&mut self, full: &FullSnapshot, taken: FullTaken) -> Result<()> {
-        let (keys, stored_len, revision) = (taken.keys, taken.stored.len, full.downloaded.revision);
+        let keys = taken.keys;
+        let stored_len = taken.stored.len;
+        let revision = full.downloaded.revision;
         self.writer.append(RecordBody::FullTaken(taken)).await?;
         self.done.fulls.push(revision.0);
         self.full_at = Instant::now();
@@ -66,7 +68,8 @@ impl Run<'_> {
         self.full_wanted = false;
         if !self.is_taking_full() {
             self.full_failed_at = self.full_failed_at.map(|_| Instant::now());
-            let (backup, timeline) = (self.backup.clone(), self.writer.catalog().current().id);
+            let backup = self.backup.clone();
+            let timeline = self.writer.catalog().current().id;
             self.digests.clear();
             self.full = Some(tokio::spawn(async move {
                 let full = backup.read_full().await?;

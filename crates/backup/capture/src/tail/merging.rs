@@ -116,7 +116,8 @@ impl Run<'_> {
         if !self.merges.under_way.is_empty() {
             return;
         }
-        let (bucket, seal_to) = (self.backup.bucket().clone(), self.backup.seal_to.clone());
+        let bucket = self.backup.bucket().clone();
+        let seal_to = self.backup.seal_to.clone();
         let timeline = self.writer.catalog().current().id;
         if let Some(over) = self.merges.waiting.pop() {
             if over.timeline == timeline {

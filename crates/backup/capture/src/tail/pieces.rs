@@ -38,7 +38,8 @@ impl Run<'_> {
         let is_frequent = self.streak.add(now) || self.batcher.is_idle(now);
         let inline_len_max = if is_frequent && self.may_combine_records() { INLINE_PLAIN_LEN_MAX } else { 0 };
 
-        let (bucket, seal_to) = (self.backup.bucket().clone(), self.backup.seal_to.clone());
+        let bucket = self.backup.bucket().clone();
+        let seal_to = self.backup.seal_to.clone();
         let timeline = self.writer.catalog().current().id;
         self.storing = Some(tokio::spawn(async move {
             let record = store_segment(&bucket, &seal_to, timeline, &content, inline_len_max).await?;

@@ -78,7 +78,8 @@ async fn poll(archive: Archive, writer: WriterId, tail: TailHandle) {
                 // if that fails, it is removed as abandoned
                 let _ = archive.unguarded().bucket().delete(&file).await;
             } else if files::is_request_to(&writer, &file) {
-                let (archive, tail) = (archive.clone(), tail.clone());
+                let archive = archive.clone();
+                let tail = tail.clone();
                 responses.spawn(async move {
                     files::respond(archive.unguarded().bucket(), &file, |request| execute(&archive, &tail, request))
                         .await

@@ -24,9 +24,11 @@ use crate::snapshot::BackupJob;
 #[boxed]
 pub async fn follow(backup: BackupJob, mut options: OpenOptions, stop: BoxFuture<'static, ()>) -> Result<RunSummary> {
     let stop = stop.shared();
-    let (config, reporter) = (backup.config.clone(), backup.reporter.clone());
+    let config = backup.config.clone();
+    let reporter = backup.reporter.clone();
     let mut retry = RetryPolicy::default();
-    let (mut total, current) = (RunSummary::default(), Arc::new(Mutex::new(RunSummary::default())));
+    let mut total = RunSummary::default();
+    let current = Arc::new(Mutex::new(RunSummary::default()));
     let counting = counted(&retry.observe(&reporter), &current, backup.milvus.is_some());
     let mut opened = Some(BackupJob { reporter: counting.clone(), ..backup });
     loop {
@@ -56,7 +58,8 @@ pub async fn follow(backup: BackupJob, mut options: OpenOptions, stop: BoxFuture
 
 /// Counts the results of a run from its events, since a failed run returns none.
 fn counted(reporter: &Reporter, done: &Arc<Mutex<RunSummary>>, objects: bool) -> Reporter {
-    let (reporter, done) = (reporter.clone(), done.clone());
+    let reporter = reporter.clone();
+    let done = done.clone();
     Reporter::new(move |event| {
         let mut done = done.lock().unwrap_or_else(PoisonError::into_inner);
         match &event {

@@ -70,7 +70,8 @@ impl Default for RetryPolicy {
 impl RetryPolicy {
     /// Wraps a reporter to detect whether a run has watched the source.
     pub fn observe(&self, reporter: &Reporter) -> Reporter {
-        let (reporter, works) = (reporter.clone(), self.works.clone());
+        let reporter = reporter.clone();
+        let works = self.works.clone();
         Reporter::new(move |event| {
             if matches!(event, Event::Begun { .. }) {
                 works.store(true, Ordering::Relaxed);

@@ -203,8 +203,8 @@ impl Run<'_> {
             self.rows.next_merge_at = Some(Instant::now() + ROWS_MERGE_EVERY);
             return;
         };
-        let (log, merged) =
-            (merge.log, row_files::merge(self.backup.bucket().clone(), catalog.current().id, merge.files));
+        let log = merge.log;
+        let merged = row_files::merge(self.backup.bucket().clone(), catalog.current().id, merge.files);
         self.rows.merges.spawn(async move { Ok(RowsMerged { log, file: merged.await? }) });
     }
 }

@@ -69,7 +69,8 @@ impl Run<'_> {
 
     /// Records it, unless it is known, or so many others are that it changes nothing.
     pub(super) async fn record_segment_fault(&mut self, mut fault: SegmentFault) -> Result<()> {
-        let (catalog, line) = (self.writer.catalog(), self.writer.catalog().current());
+        let catalog = self.writer.catalog();
+        let line = self.writer.catalog().current();
         // one that a snapshot shows may have been restored with the keys
         let accepted =
             catalog.timelines().flat_map(|earlier| &earlier.accepted_faults).filter(|_| fault.before.is_none());

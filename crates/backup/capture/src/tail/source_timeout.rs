@@ -52,7 +52,8 @@ mod tests {
 
     #[test]
     fn a_silent_source_is_logged_periodically_and_then_times_out() {
-        let (mut source, begin) = (UnresponsiveSource::default(), Instant::now());
+        let mut source = UnresponsiveSource::default();
+        let begin = Instant::now();
         let at = |seconds| begin + Duration::from_secs(seconds);
         assert!(!source.ended() && source.too_long(at(1_000_000)).is_none());
 
@@ -73,7 +74,8 @@ mod tests {
 
     #[test]
     fn a_source_that_never_responded_times_out_sooner() {
-        let (mut source, begin) = (UnresponsiveSource::default(), Instant::now());
+        let mut source = UnresponsiveSource::default();
+        let begin = Instant::now();
         assert!(source.failed("refused".into(), begin));
         assert_eq!(source.too_long(begin + SILENCE_AT_FIRST_MAX), Some("refused"));
     }

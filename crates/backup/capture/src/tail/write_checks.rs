@@ -151,7 +151,8 @@ impl Run<'_> {
 
 /// The point in time that has all writes of a log. A time is better than a revision, which lasts beyond the log's end.
 fn name_end(catalog: &Catalog, log: &RowLog) -> Option<NamedPoint> {
-    let (timeline, until_ms) = (catalog.current().id, log.mark.until_ms);
+    let timeline = catalog.current().id;
+    let until_ms = log.mark.until_ms;
     let request =
         RestoreRequest { at: PointInTime::Time(until_ms), timeline: Some(timeline), scope: Scope::MetadataOnly };
     let (revision, at) = match catalog.resolve(request).map(|point| point.stop) {

@@ -104,7 +104,9 @@ impl WatchTask {
         let Some(BatchSettings { every, revisions_per_watch, .. }) = self.batching.clone() else {
             return Ok(BatchEnd::Idle);
         };
-        let (mut stream, mut next_id, mut empty) = (None, 1, 0);
+        let mut stream = None;
+        let mut next_id = 1;
+        let mut empty = 0;
         loop {
             let began = Instant::now();
             let Readable::Yes { store } = self.readable(self.handed).await? else { return Ok(BatchEnd::Unexpected) };

@@ -79,7 +79,8 @@ mod tests {
 
     #[test]
     fn a_store_is_busy_after_some_busy_windows_in_a_row_and_calm_after_one_that_is_not() {
-        let (mut traffic, start) = (Traffic::default(), Instant::now());
+        let mut traffic = Traffic::default();
+        let start = Instant::now();
         let mut count = |at_ms: u64, revisions: u64| {
             traffic.count(revisions, revisions * 100, Revision(1), 2000, start + Duration::from_millis(at_ms));
             (traffic.is_busy(2), traffic.weight_mean())
@@ -95,7 +96,8 @@ mod tests {
 
     #[test]
     fn what_proves_a_long_memory_is_older_than_a_cycle_of_compaction_and_far_behind() {
-        let (mut traffic, start) = (Traffic::default(), Instant::now());
+        let mut traffic = Traffic::default();
+        let start = Instant::now();
         let minute = |minutes: u64| start + Duration::from_secs(60 * minutes);
         for at in 0..60u64 {
             let newest = Revision((at as i64) * BATCHED_READ_HISTORY_MIN);

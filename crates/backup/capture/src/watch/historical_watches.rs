@@ -50,7 +50,8 @@ impl HistoricalWatches {
         let room = store.0.saturating_sub(last.0).saturating_sub(1) / length.max(1);
         let range = |at: i64| {
             let before = last.0 + at * length;
-            let (before, end) = (Revision(before), Revision(before + length));
+            let end = Revision(before + length);
+            let before = Revision(before);
             WatchedRange { assembler: Assembler::new(before), end, revisions: Vec::new() }
         };
         let ranges: Vec<WatchedRange> = (0..room.min(watches_max)).map(range).collect();
@@ -114,7 +115,8 @@ impl HistoricalWatches {
         let mut joined: Vec<RevisionChanges> =
             Vec::with_capacity(self.ranges.iter().map(|range| range.revisions.len()).sum());
         for range in self.ranges {
-            let (before, first) = (joined.last(), range.revisions.first());
+            let before = joined.last();
+            let first = range.revisions.first();
             if let (Some(before), Some(first)) = (before, first) {
                 assert_eq!(before.revision.0 + 1, first.revision.0, "the ranges must be contiguous");
             }
@@ -185,7 +187,8 @@ mod tests {
             cut in 1usize..7,
             order in prop::collection::vec(any::<prop::sample::Index>(), 4000),
         ) {
-            let (last, width) = (500, |revision: i64| 1 + revision % 3);
+            let last = 500;
+            let width = |revision: i64| 1 + revision % 3;
             let store = last + length * count + 1;
             let mut ranges = HistoricalWatches::plan(Revision(last), Revision(store), length, 100, 40).unwrap();
             // per watch, the remaining responses, in fragments of `cut` events

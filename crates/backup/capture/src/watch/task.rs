@@ -138,7 +138,8 @@ pub(super) struct Batch {
 impl Open {
     /// All responses received so far, and how the watch ended, if it did.
     fn gather(&mut self, first: Result<Option<WatchResponse>, Status>) -> (Vec<WatchResponse>, Option<End>) {
-        let (mut responses, mut next) = (Vec::new(), Some(first));
+        let mut responses = Vec::new();
+        let mut next = Some(first);
         while let Some(response) = next {
             match response {
                 Ok(Some(response)) => responses.push(response),
@@ -253,7 +254,8 @@ impl WatchTask {
         self.check_known().await?;
         self.assembler = Assembler::new(self.handed);
         let mut open = self.open().await?;
-        let (mut quiet_since, mut rested_at) = (Instant::now(), Instant::now());
+        let mut quiet_since = Instant::now();
+        let mut rested_at = Instant::now();
         loop {
             let Ok(response) = timeout(PROGRESS_EVERY, open.stream.responses.message()).await else {
                 if quiet_since.elapsed() > WATCH_SILENCE_MAX {

@@ -158,7 +158,8 @@ fn find_lost(
     };
 
     // A Milvus that starts without these writes moves its checkpoint past them, too. So only a segment proves a flush.
-    let (from, to) = (HybridTs::from_unix_ms(at_ms), HybridTs::from_unix_ms((second + 1) * 1000));
+    let from = HybridTs::from_unix_ms(at_ms);
+    let to = HybridTs::from_unix_ms((second + 1) * 1000);
     let is_too_old = checkpoint_ms.since(count.at_ms) > SEGMENTS_KEPT_MS;
     let may_have_inserts = is_too_old || stored.may_have_rows_of(from, to);
     let may_have_deletes =

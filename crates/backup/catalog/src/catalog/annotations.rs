@@ -94,7 +94,8 @@ impl Timeline {
         let limit_ms = if std::mem::take(&mut self.is_resumed) { OUTAGE_AFTER_RESTART_MS } else { OUTAGE_MS };
 
         if segment.first_at_ms.since(seen.at_ms) > limit_ms {
-            let (after, until) = (segment.first.before(), segment.last);
+            let after = segment.first.before();
+            let until = segment.last;
             self.outages.push(Outage { from_ms: seen.at_ms, to_ms: segment.first_at_ms, after, until, is_open: true });
         } else if let Some(outage) = self.outages.last_mut().filter(|outage| outage.is_open) {
             outage.until = segment.last;

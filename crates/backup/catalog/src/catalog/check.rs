@@ -275,7 +275,8 @@ impl Catalog {
                 (other.revision, other.compact_revision) == (one.revision, one.compact_revision)
             };
             if let Some(other) = full.members[at + 1..].iter().filter(same).find(|other| other.hash != one.hash) {
-                let (one, other) = (one.member.clone(), other.member.clone());
+                let one = one.member.clone();
+                let other = other.member.clone();
                 return Err(Fault::MembersDiffer { one, other, revision: full.members[at].revision });
             }
         }
@@ -330,7 +331,8 @@ impl Catalog {
                 return Err(Fault::LastChain { full: full.seq });
             }
             for piece in line.chain(full) {
-                let (first, last) = (piece.segment.first, piece.segment.last);
+                let first = piece.segment.first;
+                let last = piece.segment.last;
                 let goes = |range: &TailRange| range.timeline == line.id && range.first <= last && range.last >= first;
                 if expired.tails.iter().any(goes) {
                     return Err(Fault::LastChainTail { first, last });

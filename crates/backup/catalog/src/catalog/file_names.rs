@@ -17,7 +17,8 @@ pub fn parse_full_name(path: &StoredPath) -> Option<(TimelineId, Revision)> {
 pub fn parse_segment_name(path: &StoredPath) -> Option<(TimelineId, Revision, Revision)> {
     let (timeline, words) = split(path, names::TAIL)?;
     let [first, last, nonce] = words[..] else { return None };
-    let (first, last) = (Revision(first.parse().ok()?), Revision(last.parse().ok()?));
+    let first = Revision(first.parse().ok()?);
+    let last = Revision(last.parse().ok()?);
     (names::tail(timeline, first, last, nonce, Encoding::of(path)).ok()? == *path).then_some((timeline, first, last))
 }
 

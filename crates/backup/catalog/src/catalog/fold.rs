@@ -84,7 +84,9 @@ impl Catalog {
 
     fn fold_body(&mut self, record: &Record, link: Link) {
         // Long because it is a table.
-        let (seq, at_ms, lived) = (record.seq, record.at_ms, self.lived);
+        let seq = record.seq;
+        let at_ms = record.at_ms;
+        let lived = self.lived;
         match &record.what {
             RecordBody::Opened(_) | RecordBody::Migrated(_) => {}
             RecordBody::TimelineBegan(began) => {
@@ -202,7 +204,8 @@ impl Catalog {
         let before = std::mem::replace(&mut self.sealed_to, recipients.to_vec());
         if before != recipients {
             let super::Totals { objects, bytes, .. } = self.totals();
-            let (until, lived) = (seq, self.lived);
+            let until = seq;
+            let lived = self.lived;
             self.earlier_keys.push(KeyPeriod { until, lived, sealed_to: before, objects, bytes, is_guessed: false });
         }
     }
@@ -251,7 +254,9 @@ impl Catalog {
     }
 
     fn add_mirrored(&mut self, seq: Seq, mirrored: &ObjectsMirrored) {
-        let (objects, bytes, stored_bytes) = (mirrored.objects, mirrored.bytes, mirrored.stored_bytes);
+        let objects = mirrored.objects;
+        let bytes = mirrored.bytes;
+        let stored_bytes = mirrored.stored_bytes;
         let stored = mirrored.piece.clone();
         self.add_piece(seq, Piece { stored, removes: false, objects, bytes, stored_bytes, merged: None });
         for path in &mirrored.repaired {
@@ -266,7 +271,9 @@ impl Catalog {
         self.is_index_rebuilt = merged.is_rebuilt || self.is_index_rebuilt && merged.from.is_some();
         let range = merged.from.map(|from| MergedRange::of(from, &before));
         self.supersede(seq, before.into_iter().map(|(_, piece)| piece.stored).collect());
-        let (objects, bytes, stored_bytes) = (merged.objects, merged.bytes, merged.stored_bytes);
+        let objects = merged.objects;
+        let bytes = merged.bytes;
+        let stored_bytes = merged.stored_bytes;
         let piece = Piece { stored: merged.piece.clone(), removes: false, objects, bytes, stored_bytes, merged: range };
         self.add_piece(merged.up_to, piece);
 
@@ -320,7 +327,9 @@ impl Catalog {
         }
         self.forget_unneeded_objects(expired);
         if let Some(removed) = &expired.objects {
-            let (objects, bytes, stored_bytes) = (removed.objects, removed.bytes, removed.stored_bytes);
+            let objects = removed.objects;
+            let bytes = removed.bytes;
+            let stored_bytes = removed.stored_bytes;
             let stored = removed.list.clone();
             self.add_piece(seq, Piece { stored, removes: true, objects, bytes, stored_bytes, merged: None });
         }

@@ -343,7 +343,8 @@ impl Catalog {
     /// # Errors
     /// [`ErrorKind::RecordRejected`] if another record was committed since the draft was made.
     pub fn commit(&mut self, draft: Draft) -> Result<(), Error> {
-        let (seq, next) = (draft.record.seq, self.head.seq.next());
+        let seq = draft.record.seq;
+        let next = self.head.seq.next();
         if draft.record.prev != Some(self.head.sha256) || seq != next {
             let what = format!("the draft is for record {seq}, but the next record is {next}");
             return Err(Error::new(ErrorKind::RecordRejected, what));

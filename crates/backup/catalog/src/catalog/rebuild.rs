@@ -96,7 +96,8 @@ impl Catalog {
         catalog.records_from = catalog.head.seq.next();
         (catalog.head_at_ms, catalog.lived) = (now, builder.lived_at(now));
         if remains.keys.len() > 1 || remains.keys == [crate::encryption::UNKNOWN_KEY] {
-            let (until, lived) = (catalog.head.seq, catalog.lived);
+            let until = catalog.head.seq;
+            let lived = catalog.lived;
             let guess = |key: &String| KeyPeriod {
                 until,
                 lived,
@@ -180,7 +181,8 @@ impl Builder<'_> {
     fn add_full(&mut self, line: &mut Timeline, full: &FullTaken, latest_ms: UnixMillis) {
         let taken = FullTaken { taken_at_ms: full.taken_at_ms.min(latest_ms), ..full.clone() };
         line.began_at_ms = line.began_at_ms.min(taken.taken_at_ms);
-        let (seq, lived) = (self.next_seq(), self.lived_at(taken.taken_at_ms));
+        let seq = self.next_seq();
+        let lived = self.lived_at(taken.taken_at_ms);
         line.fulls.insert(seq, Full { seq, taken, lived, verified: None });
     }
 
@@ -198,7 +200,8 @@ impl Builder<'_> {
         line.outages.extend(&found.pauses);
 
         line.seen = Some(Observation { revision: segment.last, at_ms: segment.last_at_ms });
-        let (seq, lived) = (self.next_seq(), self.lived_at(segment.last_at_ms));
+        let seq = self.next_seq();
+        let lived = self.lived_at(segment.last_at_ms);
         line.tail.insert(segment.first, TailPiece { seq, segment, lived });
     }
 

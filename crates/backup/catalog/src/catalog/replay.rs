@@ -342,9 +342,11 @@ fn fold_all(
     }
     let mut has_gap = false;
     for (seq, (record, hash)) in good.range(expected..) {
-        let (seq, link) = (*seq, Link { seq: *seq, sha256: *hash });
+        let seq = *seq;
+        let link = Link { seq, sha256: *hash };
         if record.archive != catalog.archive {
-            let (found, archive) = (record.archive.clone(), catalog.archive.clone());
+            let found = record.archive.clone();
+            let archive = catalog.archive.clone();
             damage.push(Damage::Foreign { seq, found, archive });
             continue;
         }

@@ -77,7 +77,8 @@ impl MetadataPlan {
             }
 
             for piece in line.tail.values() {
-                let (from, to) = (piece.segment.first, piece.segment.last);
+                let from = piece.segment.first;
+                let to = piece.segment.last;
                 let last_part = replica.timeline(timeline).and_then(|own| own.overlapping(from, to).next());
                 let lacks_parts = last_part.is_some_and(|part| part.segment.last < to);
                 if piece.seq < first && !lacks_parts {

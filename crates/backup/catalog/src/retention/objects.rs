@@ -68,7 +68,8 @@ impl ObjectPlan {
         let mut objects = Self::default();
         for versions in paths {
             let count = versions.len();
-            let (mut stays, mut has_removed) = (false, None);
+            let mut stays = false;
+            let mut has_removed = None;
             for (at, entry) in versions.into_iter().enumerate() {
                 if references.need(&plan.needed, &entry) {
                     objects.needed += 1;

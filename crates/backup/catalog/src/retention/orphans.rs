@@ -28,7 +28,8 @@ pub fn orphans(
     listed: impl IntoIterator<Item = StoredPath>,
     in_flight: &BTreeSet<StoredPath>,
 ) -> Result<PagedList<StoredPath>, Error> {
-    let (read, counted) = (index.len() as u64, catalog.totals().objects);
+    let read = index.len() as u64;
+    let counted = catalog.totals().objects;
     if read != counted {
         return Err(Error::new(
             ErrorKind::Damaged,

@@ -301,7 +301,8 @@ fn find_bases(line: &Timeline, start: Revision, is_usable: impl Fn(&Stored) -> b
     let (earlier, later) = by_revision.split_at(by_revision.partition_point(|full| full.taken.revision < start));
     let before = earlier.iter().rfind(|full| chain(full).any(|piece| piece.segment.first >= start));
 
-    let (mut bases, mut reached) = (Vec::new(), None);
+    let mut bases = Vec::new();
+    let mut reached = None;
     for full in before.into_iter().chain(later) {
         if reached < Some(full.taken.revision) {
             let pieces: Vec<&TailPiece> = chain(full).collect();

@@ -29,8 +29,10 @@ impl RowLogs {
 
     pub(crate) fn add_cut(&mut self, seq: Seq, lived: LivedMillis, cut: &RowsCut) {
         if self.logs.last().is_none_or(|log| log.start != cut.log) {
-            let (start, mark) = (cut.log.clone(), RowMark::default());
-            let (files, channels) = (Vec::new(), Vec::new());
+            let start = cut.log.clone();
+            let mark = RowMark::default();
+            let files = Vec::new();
+            let channels = Vec::new();
             self.logs.push(RowLog { start, files, mark, channels, lost: None, is_upgraded: false, is_damaged: false });
         }
         let Some(log) = self.logs.last_mut() else { return };

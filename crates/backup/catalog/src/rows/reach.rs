@@ -116,7 +116,8 @@ impl RowLog {
         let last_usable = if catalog.skips_row_gaps { self.files.iter().rposition(is_usable) } else { None };
 
         for (at, one) in self.files.iter().enumerate().skip(start) {
-            let (file, may_skip) = (&one.file, Some(at) <= last_usable);
+            let file = &one.file;
+            let may_skip = Some(at) <= last_usable;
             if file.first != next && file.before_ms >= after_ms && reach.complete_ms < to_ms {
                 if !may_skip {
                     return RowReach { gap: Some(RowGap::Missing), ..reach };

@@ -89,7 +89,8 @@ impl<'a> ObjectSelection<'a> {
             Coverage::Sample { objects, seed } => (*objects as u64, *seed),
             _ => (0, 0),
         };
-        let (entries, packs) = (entries as u64, listing.packs.len() as u64);
+        let entries = entries as u64;
+        let packs = listing.packs.len() as u64;
         let wanted = packs.saturating_mul(objects).div_ceil(entries.max(1));
         let mut of_packs = Draw { wanted, left: packs, state: !seed };
         let sampled_packs = listing.packs.keys().copied().filter(|_| of_packs.takes_next()).collect();

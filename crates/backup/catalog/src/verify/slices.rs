@@ -73,7 +73,8 @@ impl PassProgress {
     /// The unread objects and files of the row logs. Snapshots and change log are left to the last step.
     pub fn plan(&self, catalog: &Catalog, index: &Index) -> SlicePlan {
         let mut checks = Sorter::default();
-        let (mut files, mut bytes) = (0, 0_u64);
+        let mut files = 0;
+        let mut bytes = 0_u64;
         let mut add = |position: Position, stored: Stored, is: Part| {
             files += 1;
             bytes = bytes.saturating_add(stored.len);

@@ -213,7 +213,8 @@ impl Archive {
 
     pub(crate) fn verify_last(&mut self) -> Seq {
         let line = self.catalog.current();
-        let (full, up_to) = (line.newest_full().unwrap().seq, line.newest_revision().unwrap());
+        let full = line.newest_full().unwrap().seq;
+        let up_to = line.newest_revision().unwrap();
         self.verify(full, up_to, true)
     }
 

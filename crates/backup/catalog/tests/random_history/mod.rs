@@ -156,7 +156,9 @@ impl RandomHistory {
     /// Adds objects that are referenced from about now on, and ends some references; sometimes merges the index.
     fn mirror(&mut self) {
         let catalog = &self.archive.catalog;
-        let (timeline, head, lived_ms) = (catalog.current().id, self.line_head(), catalog.lived_at(self.archive.now));
+        let timeline = catalog.current().id;
+        let head = self.line_head();
+        let lived_ms = catalog.lived_at(self.archive.now);
         let mut lines = Vec::new();
         for _ in 0..=self.chance.below(3) {
             self.objects += 1;
@@ -196,9 +198,11 @@ impl RandomHistory {
         self.archive.write(RecordBody::ObjectsMirrored(what));
         if self.chance.below(4) == 0 {
             let lines = eyrie_catalog::index::decode_piece(&self.index.merged()).unwrap();
-            let (up_to, objects) = (self.archive.catalog.head().seq, lines.len() as u64);
+            let up_to = self.archive.catalog.head().seq;
+            let objects = lines.len() as u64;
             let piece = self.piece(lines);
-            let (bytes, stored_bytes) = (7 * objects, 1000 * objects);
+            let bytes = 7 * objects;
+            let stored_bytes = 1000 * objects;
             self.archive.write(RecordBody::IndexMerged(IndexMerged {
                 is_rebuilt: false,
                 piece,
@@ -228,7 +232,8 @@ impl RandomHistory {
 
     pub(crate) fn expire(&mut self) {
         let before = self.archive.catalog.clone();
-        let (now, policy) = (self.archive.now, self.policy.clone());
+        let now = self.archive.now;
+        let policy = self.policy.clone();
         let plan = plan(&before, &policy, now).unwrap();
         assert!(plan.fits(&before));
         let references = ByUse { current: before.current().id };
@@ -432,7 +437,9 @@ fn any_policy(chance: &mut Chance) -> Policy {
         1 => {
             let hour = Period::hours(1);
             let fulls = vec![Rule { every: hour, keep: hour }];
-            let (tail, min_age, superseded) = (hour, hour, hour);
+            let tail = hour;
+            let min_age = hour;
+            let superseded = hour;
             return Policy { fulls, keep_last: 0, tail, min_age, superseded, keep_before_loss: false };
         }
         _ => {}

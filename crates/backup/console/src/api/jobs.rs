@@ -14,11 +14,15 @@ use crate::actions::Refusal;
 use crate::limits::PAUSE_MINUTES;
 
 pub(super) async fn jobs(call: Call) -> RouteResult {
-    let (agent, now, section) = (agent(&call)?, UnixMillis::now(), &call.shared.config.agent);
+    let agent = agent(&call)?;
+    let now = UnixMillis::now();
+    let section = &call.shared.config.agent;
     let late_jobs = agent.status.health().late_jobs;
-    let (status, control) = (agent.status.now(), agent.jobs.now());
+    let status = agent.status.now();
+    let control = agent.jobs.now();
     let jobs = Job::ALL.map(|job| {
-        let (next_ms, running) = (control.due_ms.get(&job), control.running.as_ref().filter(|run| run.job == job));
+        let next_ms = control.due_ms.get(&job);
+        let running = control.running.as_ref().filter(|run| run.job == job);
         let mut last = status.jobs[job.name()].clone();
         last.detail = last.detail.as_deref().map(eyrie_text::safe_text);
         json!({
@@ -46,7 +50,8 @@ pub(super) async fn jobs(call: Call) -> RouteResult {
 }
 
 pub(super) async fn act(Path((name, action)): Path<(String, String)>, call: Call) -> RouteResult {
-    let (control, unknown) = (&agent(&call)?.jobs, |what| Problem::not_found(what, "see /api/v1/openapi.json"));
+    let control = &agent(&call)?.jobs;
+    let unknown = |what| Problem::not_found(what, "see /api/v1/openapi.json");
     let job = Job::ALL.into_iter().find(|job| job.name() == name).ok_or_else(|| unknown("there is no such job"))?;
     if (job, action.as_str()) == (Job::Drill, "run")
         && let Some(title) = call.shared.actions.ledger.borrow().running()

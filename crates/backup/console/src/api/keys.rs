@@ -14,8 +14,10 @@ use crate::limits::{KEYS_MAX, PAGE_LEN, VALUE_LEN_MAX};
 
 /// Lists what follows a prefix up to the next slash; with `find`, the keys that contain it.
 pub(super) async fn keys(call: Call) -> RouteResult {
-    let (prefix, find) = (bytes(&call, "prefix")?, call.text("find"));
-    let (mut sizes, mut is_partial) = (BTreeMap::<Box<[u8]>, usize>::new(), false);
+    let prefix = bytes(&call, "prefix")?;
+    let find = call.text("find");
+    let mut sizes = BTreeMap::<Box<[u8]>, usize>::new();
+    let mut is_partial = false;
     let moment = call.moment().await?;
     let read = moment
         .visit(&prefix, &mut |(key, value)| match value {
@@ -47,7 +49,8 @@ pub(super) async fn keys(call: Call) -> RouteResult {
 }
 
 pub(super) async fn key(call: Call) -> RouteResult {
-    let (wanted, mut found) = (bytes(&call, "key")?, None);
+    let wanted = bytes(&call, "key")?;
+    let mut found = None;
     if wanted.is_empty() {
         return Err(Problem::invalid("`key` or `key_hex` is required"));
     }
@@ -68,10 +71,13 @@ pub(super) async fn changes(call: Call) -> RouteResult {
         key if key.is_empty() => KeySelection::Prefix(bytes(&call, "prefix")?.into()),
         key => KeySelection::Key(key.into()),
     };
-    let (since, until) = (call.parse("since", parse_at)?, call.parse("until", parse_until)?);
+    let since = call.parse("since", parse_at)?;
+    let until = call.parse("until", parse_until)?;
     let query = HistoryQuery { since, until, timeline: call.timeline()?, keys: Some(keys), ..HistoryQuery::default() };
     let known = call.shared.archive.known().await;
-    let (catalog, mut newest, mut count) = (known.required_catalog()?, VecDeque::new(), 0);
+    let catalog = known.required_catalog()?;
+    let mut newest = VecDeque::new();
+    let mut count = 0;
     let mut sink = |entry: HistoryEntry| {
         if !matches!(&entry.what, EntryContent::Key(change) if !contains(&change.key, call.text("find"))) {
             count += 1;

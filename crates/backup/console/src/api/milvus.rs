@@ -11,7 +11,8 @@ use crate::limits::{DETAILS_MAX, PAGE_LEN};
 
 pub(super) async fn collections(call: Call) -> RouteResult {
     let (read, milvus) = call.moment().await?.milvus().await?;
-    let (mut all, find) = (milvus.collections(), call.text("find").to_lowercase());
+    let mut all = milvus.collections();
+    let find = call.text("find").to_lowercase();
     let totals = totals(&all);
     all.retain(|one| format!("{}.{}", one.database, one.name).to_lowercase().contains(&find));
     all.sort_by_key(|one| Reverse((one.bytes, one.rows)));

@@ -98,7 +98,8 @@ async fn describe_with_ids(shared: &Shared, role: Role) -> Json {
         json!({"members": view.members.len(), "responding": responding, "leader": leader, "alarms": view.alarms})
     });
     let jobs = shared.agent.as_ref().map(|agent| {
-        let (failing, jobs) = (agent.status.now().failures.into_keys().collect::<Vec<_>>(), agent.jobs.now());
+        let failing = agent.status.now().failures.into_keys().collect::<Vec<_>>();
+        let jobs = agent.jobs.now();
         json!({"running": jobs.running.as_ref().map(|run| run.job.name()), "failing": failing, "version": jobs.version})
     });
 

@@ -26,14 +26,16 @@ struct Mark {
 }
 
 pub(super) async fn timeline(call: Call) -> RouteResult {
-    let (known, filter) = (call.shared.archive.known().await, filter(&call)?);
+    let known = call.shared.archive.known().await;
+    let filter = filter(&call)?;
     let to_ms = call.get("to_ms")?.unwrap_or(UnixMillis::now().0);
     let from_ms = call.get("from_ms")?.or(known.ranges.first().map(|range| range.from_ms)).unwrap_or(0);
     let bins = Bins { from_ms, to_ms, count: call.get("bins")?.unwrap_or(BINS_MAX).clamp(1, BINS_MAX) };
     let timelines = || known.catalog().into_iter().flat_map(|catalog| catalog.timelines());
     let fulls = timelines().flat_map(|timeline| timeline.fulls.values()).map(|full| full.taken.taken_at_ms.0);
     let restores = timelines().filter(|timeline| timeline.id.0 > 1).map(|timeline| timeline.began_at_ms.0);
-    let (events, mut drops) = (call.shared.archive.events.read(), Vec::new());
+    let events = call.shared.archive.events.read();
+    let mut drops = Vec::new();
     let selected = events.between(from_ms, to_ms).iter().filter(|event| filter.has(event));
     let selected = selected.inspect(|event| drops.extend(event.is_loss().then_some(event.at.at_ms.0)));
     Ok(Json(json!({
@@ -49,7 +51,8 @@ pub(super) async fn timeline(call: Call) -> RouteResult {
 
 pub(super) async fn events(call: Call) -> RouteResult {
     call.shared.archive.known().await;
-    let (events, filter) = (call.shared.archive.events.read(), filter(&call)?);
+    let events = call.shared.archive.events.read();
+    let filter = filter(&call)?;
     let within = events.between(call.get("from_ms")?.unwrap_or(i64::MIN), call.get("to_ms")?.unwrap_or(i64::MAX));
     let mut selected = within.iter().rev().filter(|event| filter.has(event)).skip(call.offset()?);
     Ok(Json(json!({
@@ -63,9 +66,11 @@ pub(super) async fn events(call: Call) -> RouteResult {
 
 /// The commands need only the catalog, so they are there even if the content can't be read.
 pub(super) async fn point(call: Call) -> RouteResult {
-    let (known, reader) = (call.shared.archive.known().await, call.shared.archive.reader());
-    let (catalog, at, timeline) =
-        (known.required_catalog()?, call.at()?.unwrap_or(PointInTime::Latest), call.timeline()?);
+    let known = call.shared.archive.known().await;
+    let reader = call.shared.archive.reader();
+    let catalog = known.required_catalog()?;
+    let at = call.at()?.unwrap_or(PointInTime::Latest);
+    let timeline = call.timeline()?;
     let request = RequestedPoint::named(at, timeline).with_scope(Scope::MetadataOnly);
     let choice = reader.choose(catalog, request).await;
     let point = match &choice {
@@ -77,7 +82,9 @@ pub(super) async fn point(call: Call) -> RouteResult {
     let verdict = catalog.verdict(line, revision);
     let chosen = Point::new(catalog, at, line.id, revision)?;
 
-    let (mut content, mut problem, mut collection) = (None, None, None);
+    let mut content = None;
+    let mut problem = None;
+    let mut collection = None;
     match async { Moment::Archived(choice?.hold().await).milvus().await }.await {
         Ok((read, then)) => {
             collection = then.collections().into_iter().find(|one| one.id == call.text("collection"));
@@ -103,7 +110,8 @@ pub(super) async fn point(call: Call) -> RouteResult {
 
 /// What a restore of this point does not give, although nothing is missing from the archive.
 fn cautions(line: &Timeline, at: PointInTime, verdict: &Verdict) -> Vec<String> {
-    let (mut cautions, revision) = (Vec::new(), verdict.revision);
+    let mut cautions = Vec::new();
+    let revision = verdict.revision;
     if let PointInTime::Time(time) = at
         && let Some(outage) = line.outage_at(time)
     {
@@ -133,7 +141,8 @@ fn cautions(line: &Timeline, at: PointInTime, verdict: &Verdict) -> Vec<String> 
 
 async fn content_of(call: &Call, at_ms: i64, then: &Deployments) -> Result<Value, Problem> {
     let (compared_with, now) = Moment::find(&call.shared, None, None).await?.milvus().await?;
-    let (collections, differences) = (then.collections(), Difference::between(then, &now));
+    let collections = then.collections();
+    let differences = Difference::between(then, &now);
     Ok(json!({
         "at_ms": at_ms,
         "has_milvus": !then.roots().is_empty() || !now.roots().is_empty(),

@@ -27,7 +27,8 @@ pub(super) fn check(service: &Service) -> Result<()> {
 
 fn find_difference(configured: &Value, actual: &Value) -> Option<String> {
     items(configured).iter().find_map(|volume| {
-        let (target, source) = (volume["target"].as_str()?, volume["source"].as_str()?);
+        let target = volume["target"].as_str()?;
+        let source = volume["source"].as_str()?;
         let mount = items(actual).iter().find(|mount| mount["Destination"] == target)?;
         let is_same = match (text(&volume["type"]), text(&mount["Type"])) {
             ("bind", "bind") => is_same_folder(source, text(&mount["Source"])),

@@ -133,8 +133,8 @@ impl ComposeSite {
             }
         }
 
-        let (names, command) =
-            (stopped.join(", "), self.compose.tool().command_line(&[START, stopped.as_slice()].concat()));
+        let names = stopped.join(", ");
+        let command = self.compose.tool().command_line(&[START, stopped.as_slice()].concat());
         Ok((!stopped.is_empty()).then(|| {
             format!("start the stopped services that Milvus depends on ({names}), since a dry run starts nothing: `{command}`")
         }))

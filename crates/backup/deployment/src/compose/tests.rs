@@ -35,8 +35,8 @@ fn a_bucket_needs_etcd_only_if_one_of_its_services_uses_that_etcd() {
         let config = json!({"services": {"m": milvus, "etcd": {}, "s3": bucket, "filer": filer}});
         read_project(&config, &[]).unwrap().bucket_on_store
     };
-    let (names_etcd, awaits_etcd) =
-        (json!({"environment": {"SERVERS": "etcd:2379"}}), json!({"depends_on": {"etcd": {}}}));
+    let names_etcd = json!({"environment": {"SERVERS": "etcd:2379"}});
+    let awaits_etcd = json!({"depends_on": {"etcd": {}}});
     let gateway = json!({"command": "s3 -filer=filer:8888"});
 
     assert_eq!(find(gateway.clone(), names_etcd.clone()).as_deref(), Some("filer"));

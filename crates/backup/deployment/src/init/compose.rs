@@ -115,7 +115,8 @@ impl Site for ComposeSite {
 
     fn describe(&self) -> Vec<String> {
         let file = self.beside(AGENT_FILE);
-        let (file, folder) = (file.display(), self.folder.0.display());
+        let file = file.display();
+        let folder = self.folder.0.display();
         let place = format!("The agent is the service {AGENT_NAME} in {file}, with its files in {folder}.");
         let up = self.compose.tool().command_line(&["up", "--detach"]);
         vec![

@@ -42,7 +42,8 @@ pub fn carry_over(installed: &AgentFiles, fresh: &mut AgentFiles) -> Edits {
 impl Edits {
     /// Makes the changes from the text `written` to `edited` in `fresh`. `written` is empty if it is not known.
     pub(super) fn apply(written: &str, edited: &str, fresh: &mut Value) -> Self {
-        let (mut edits, edited) = (Self::default(), parse_config(edited));
+        let mut edits = Self::default();
+        let edited = parse_config(edited);
         let written = match parse_config(written) {
             Value::Null => edits.guess_written("", &edited, fresh),
             known => known,
@@ -95,7 +96,8 @@ impl Edits {
         }
 
         for (key, value) in edited {
-            let (name, before) = (join(section, key), written.get(key));
+            let name = join(section, key);
+            let before = written.get(key);
             if before == Some(value) || fresh.get(key) == Some(value) {
                 continue;
             }

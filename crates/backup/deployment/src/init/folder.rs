@@ -66,7 +66,8 @@ impl AgentFolder {
 
     pub(super) fn read_files(&self) -> Result<AgentFiles> {
         let read = |path: &Path| std::fs::read_to_string(path).map_err(|error| failed("read", path, error));
-        let (config, secrets) = (self.config(), self.secrets());
+        let config = self.config();
+        let secrets = self.secrets();
         let mut files = AgentFiles::default();
         if config.try_exists().map_err(|error| failed("read", &config, error))? {
             files.config = read(&config)?;
@@ -112,7 +113,8 @@ impl AgentFolder {
 
 /// The files as one YAML text, with their paths as comments.
 pub(super) fn print(files: &AgentFiles) -> String {
-    let (config, secrets) = (&files.config, to_yaml(&files.secrets));
+    let config = &files.config;
+    let secrets = to_yaml(&files.secrets);
     format!("# {FOLDER}/{CONFIG}\n{config}---\n# The files in {FOLDER}/{SECRETS}/\n{secrets}")
 }
 

@@ -41,7 +41,8 @@ impl HostSite {
     /// The file cannot be read, or has paths that depend on Milvus's working directory.
     pub fn find(config: &Path, program: PathBuf, choices: &Choices) -> Result<Self> {
         let absolute = |path: &Path| std::path::absolute(path).map_err(|error| folder::failed("find", path, error));
-        let (config, folder) = (absolute(config)?, AgentFolder(absolute(Path::new(FOLDER))?));
+        let config = absolute(config)?;
+        let folder = AgentFolder(absolute(Path::new(FOLDER))?);
         let installed_files = folder.read_files()?;
         let listen = choose_address(&installed_files, |address| TcpListener::bind(address).is_ok());
         let installed = installed_files.secrets;

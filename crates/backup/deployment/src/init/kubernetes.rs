@@ -105,7 +105,8 @@ impl Site for KubernetesSite {
     }
 
     fn describe(&self) -> Vec<String> {
-        let (name, namespace) = (&self.manifests.name, self.kubectl.namespace());
+        let name = &self.manifests.name;
+        let namespace = self.kubectl.namespace();
         vec![format!("The agent is the Deployment {name} in {namespace}, with a ConfigMap and a Secret of that name.")]
     }
 

@@ -79,7 +79,8 @@ impl Manifests {
             return Err(Error::unsupported(cause).advise("remove --workers; the agent copies many objects at a time"));
         }
 
-        let (front, namespace) = (release.milvus[0].clone(), objects.namespace());
+        let front = release.milvus[0].clone();
+        let namespace = objects.namespace();
         let files = MilvusFiles {
             working_dir: front.container()["workingDir"].as_str().unwrap_or(crate::MILVUS_HOME).into(),
             is_shared: &|path| shared_mount(&front, path).is_some(),
@@ -242,7 +243,8 @@ impl Manifests {
 
     /// Mounts and volumes, at Milvus's paths.
     fn milvus_volumes(&self) -> (Vec<Value>, Vec<Value>) {
-        let (mut mounts, mut volumes) = (Vec::new(), Vec::new());
+        let mut mounts = Vec::new();
+        let mut volumes = Vec::new();
         for (mut mount, mut volume) in self.milvus.paths.iter().filter_map(|path| shared_mount(&self.front, path)) {
             mount["readOnly"] = json!(true);
             // Otherwise the kubelet would give Milvus's files to the agent's group.

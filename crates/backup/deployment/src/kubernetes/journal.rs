@@ -146,7 +146,8 @@ impl StoredJournal {
                 continue;
             }
 
-            let (mut rest, mut names) = (content.as_str(), Vec::new());
+            let mut rest = content.as_str();
+            let mut names = Vec::new();
             while !rest.is_empty() {
                 let (part, after) = rest.split_at(rest.floor_char_boundary(JOURNAL_PART_BYTES_MAX));
                 names.push(self.store_part(maps, part)?);
@@ -312,7 +313,8 @@ mod tests {
 
     #[test]
     fn a_released_journal_is_continued_and_survives_each_interrupted_write() {
-        let (old, new) = (journal_of(1000), journal_of(10_000));
+        let old = journal_of(1000);
+        let new = journal_of(10_000);
         for writes in 0..3 {
             let server = Server::default();
             let data = json!({"journal.json": released(1000).to_string()});
@@ -331,7 +333,8 @@ mod tests {
     #[test]
     fn heartbeats_that_time_out_do_not_end_a_step_but_a_takeover_does() {
         for is_taken_over in [false, true] {
-            let (server, journal) = (Server::default(), journal_of(1));
+            let server = Server::default();
+            let journal = journal_of(1);
             let mut stored = StoredJournal::read(&server, "r").unwrap();
             stored.write(&server, &journal).unwrap();
 

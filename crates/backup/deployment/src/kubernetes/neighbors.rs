@@ -44,7 +44,8 @@ pub(super) fn find(kubectl: &Kubectl, release: &Release, named: Option<&str>) ->
 
     let Some(archive) = archive else { return Ok(neighbors) };
     for agent in list_agents(kubectl) {
-        let (namespace, name) = (text(&agent.object["metadata"]["namespace"]), agent.label(AGENT_LABEL));
+        let namespace = text(&agent.object["metadata"]["namespace"]);
+        let name = agent.label(AGENT_LABEL);
         let there = kubectl.in_namespace(namespace);
         let is_own = namespace == own.namespace && name == release.name;
         if is_own || archive_of(&there, &agent).as_ref() != Some(&archive) {
@@ -126,7 +127,8 @@ fn shared_bucket(own: Placed<'_>, other: Placed<'_>) -> Option<String> {
 
 /// Other root paths don't help, since a recovery replaces all data of a store.
 fn shared_store(own: Placed<'_>, other: Placed<'_>) -> Option<String> {
-    let (mine, theirs) = (&own.release.settings.etcd, &other.release.settings.etcd);
+    let mine = &own.release.settings.etcd;
+    let theirs = &other.release.settings.etcd;
     if let (Some(first), Some(second)) = (&own.release.store, &other.release.store) {
         let is_shared = own.namespace == other.namespace && first.name == second.name;
         return is_shared.then(|| format!("the etcd {}", first.name));

@@ -151,7 +151,8 @@ impl KubernetesSite {
     }
 
     fn run_job(&mut self, job: &Value, orders: &[Order], progress: Progress<'_>) -> Result<Vec<Reply>> {
-        let (kubectl, stored) = (&self.kubectl, &mut self.stored);
+        let kubectl = &self.kubectl;
+        let stored = &mut self.stored;
         let store = move |journal: &Journal| stored.write_heartbeat(kubectl, journal);
         self.heartbeat.during(HEARTBEAT_EVERY, store, || worker::run(kubectl, job, orders, progress))
     }

@@ -26,7 +26,8 @@ pub(super) fn run(kubectl: &Kubectl, job: &Value, orders: &[Order], progress: Pr
 
     std::thread::scope(|scope| {
         let begin = |index: usize, pod: String| {
-            let (sender, log) = (sender.clone(), &log);
+            let sender = sender.clone();
+            let log = &log;
             scope.spawn(move || {
                 let reply = converse(kubectl, &pod, &orders[index], &|line| log.show(index, line));
                 if reply.as_ref().is_ok_and(|reply| reply.eyrie_recover.is_ok()) {

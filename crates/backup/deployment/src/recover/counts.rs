@@ -24,7 +24,8 @@ impl Counts {
             let (done, total) = text.split_once(" of ")?;
             Some((done.parse().ok()?, total.parse().ok()?))
         };
-        let ((objects, objects_total), (bytes, bytes_total)) = (pair(objects)?, pair(bytes)?);
+        let (objects, objects_total) = pair(objects)?;
+        let (bytes, bytes_total) = pair(bytes)?;
         Some(Self { objects, objects_total, bytes, bytes_total })
     }
 

@@ -263,7 +263,8 @@ impl Case<'_> {
         if let [archived] = &preview.roots[..]
             && *archived != self.layout.root
         {
-            let (archived, own) = (printable(archived), printable(&self.layout.root));
+            let archived = printable(archived);
+            let own = printable(&self.layout.root);
             return Err(refusal(format!(
                 "the archived Milvus uses the root path {archived}, but this Milvus uses {own}"
             ))
@@ -305,7 +306,8 @@ impl Case<'_> {
             return Ok(());
         }
 
-        let (archived, own) = (printable(archived), printable(own));
+        let archived = printable(archived);
+        let own = printable(own);
         let cause = format!(
             "Woodpecker's keys are restored at the prefix `{archived}`, but this Milvus uses `{own}`. Milvus would \
              start without its unflushed writes"

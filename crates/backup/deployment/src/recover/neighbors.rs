@@ -32,7 +32,8 @@ pub(super) fn check(own: &str, neighbors: &[Neighbor], options: &Options) -> Res
     }
 
     for neighbor in neighbors {
-        let (name, is_named) = (printable(&neighbor.name), beside == Some(neighbor.name.as_str()));
+        let name = printable(&neighbor.name);
+        let is_named = beside == Some(neighbor.name.as_str());
         if !neighbor.shared.is_empty() && (is_named || neighbor.is_started) {
             let shared = printable(neighbor.shared.join(", and "));
             return Err(refusal(format!("{own} and {name} both use {shared}, so each would destroy the other's data"))

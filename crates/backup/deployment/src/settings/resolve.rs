@@ -21,7 +21,8 @@ impl Layers {
             return Err(Error::unsupported(cause).advise("back up this Milvus with `eyrie milvus-backup`"));
         }
 
-        let (storage, queue) = (self.resolve_storage()?, self.resolve_queue(mode));
+        let storage = self.resolve_storage()?;
+        let queue = self.resolve_queue(mode);
         let mut not_understood = self.list_not_understood(&list_used_sections(&storage, &queue));
         let health_port = self.resolve_health_port(&mut not_understood);
 

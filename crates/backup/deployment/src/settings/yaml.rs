@@ -27,7 +27,8 @@ fn invalid(error: impl std::error::Error + Send + Sync + 'static) -> Error {
 
 /// Milvus ignores all further ones.
 fn first_document(text: &str) -> &str {
-    let (mut end, mut has_content) = (0, false);
+    let mut end = 0;
+    let mut has_content = false;
     for line in text.split_inclusive('\n') {
         let is_marker = ["---", "..."].contains(&line.split_whitespace().next().unwrap_or_default())
             && !line.starts_with(char::is_whitespace);

@@ -147,7 +147,8 @@ impl Reader<'_> {
             format!("the archive has no intact copy of {count}, such as {first}")
         });
         let causes: Vec<String> = missing.into_iter().chain(removed.faults.first().cloned()).collect();
-        let (name, revision) = (collection.archived.name(), collection.revision);
+        let name = collection.archived.name();
+        let revision = collection.revision;
         let Removed { rows, deletes, .. } = *removed;
         if self.partial {
             self.warn(&name, CollectionWarning::Incomplete { revision, causes, rows, deletes });
@@ -162,7 +163,8 @@ impl Reader<'_> {
 
     /// Warns of what makes an import differ from what the user expects: rows that expire, and repeated primary keys.
     pub(super) fn warn_of_surprises(&mut self, contents: &Contents, repeated_keys: u64) {
-        let (name, backup) = (contents.at_point.archived.name(), &contents.at_point.archived.backup);
+        let name = contents.at_point.archived.name();
+        let backup = &contents.at_point.archived.backup;
         let of_schema = backup.schema.iter().flat_map(|schema| &schema.properties);
         for property in backup.properties.iter().chain(of_schema) {
             match (property.key.as_str(), property.value.parse::<u64>()) {
@@ -181,7 +183,8 @@ impl Reader<'_> {
 
     /// Puts the rest of the verdict into words.
     fn explain(&mut self, at_point: &CollectionAtPoint) {
-        let (name, verdict) = (at_point.archived.name(), &at_point.verdict);
+        let name = at_point.archived.name();
+        let verdict = &at_point.verdict;
         match (verdict.unflushed_ms, at_point.flushed_until_ms) {
             // if the row log ends early, its own warning says so
             _ if verdict.replayed.is_some() => {}

@@ -64,7 +64,8 @@ pub(super) async fn copy_binlogs(
     }
 
     // After a failure, no copy begins, but the running ones end: the caller may delete the folder's files next.
-    let (has_failed, index) = (Cell::new(false), &CurrentIndex::new(archive));
+    let has_failed = Cell::new(false);
+    let index = &CurrentIndex::new(archive);
     let copies =
         futures::stream::iter(binlogs.iter().take_while(|_| !has_failed.get())).map(|(path, binlog)| async move {
             let (len, hash) = binlog.content();

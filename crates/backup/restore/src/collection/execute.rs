@@ -40,7 +40,9 @@ impl PreparedCollections {
 
         let restores = futures::stream::iter(&self.jobs).map(|(job, contents)| self.restore(job, contents, reporter));
         let results: Vec<_> = restores.buffered(COLLECTIONS_RESTORED_AT_ONCE).collect().await;
-        let (mut collections, mut finished, mut failures) = (Vec::new(), Vec::new(), Vec::new());
+        let mut collections = Vec::new();
+        let mut finished = Vec::new();
+        let mut failures = Vec::new();
         for (result, (job, contents)) in results.into_iter().zip(&self.jobs) {
             match result {
                 Ok((restore, outcome)) => {

@@ -164,7 +164,8 @@ impl PreparedExport {
 
         let objects = binlogs.into_iter().map(|(path, binlog)| {
             let (len, hash) = binlog.content();
-            let (sha256, blake3) = (hash.hex_if(HashKind::Sha256), hash.hex_if(HashKind::Blake3));
+            let sha256 = hash.hex_if(HashKind::Sha256);
+            let blake3 = hash.hex_if(HashKind::Blake3);
             (path, Object { len, sha256, blake3, ..Object::default() })
         });
         writer.finish(self.info(), objects.collect(), self.incomplete()).await.map_err(failed)

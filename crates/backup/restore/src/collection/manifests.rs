@@ -63,7 +63,8 @@ impl Contents {
     /// Refuses what the conversion of such segments would fail at. Reads all their long texts, because Vortex chooses
     /// the encodings chunk by chunk.
     pub(super) async fn check_convertible(&self, archive: &Archive, reporter: &Reporter) -> Result<()> {
-        let (name, backup) = (&self.at_point.archived.name(), &self.at_point.archived.backup);
+        let name = &self.at_point.archived.name();
+        let backup = &self.at_point.archived.backup;
         if let Some(why) = find_conversion_obstacle(backup) {
             return Err(refuse_rows(name, &why));
         }

@@ -186,7 +186,9 @@ impl<'a> Reader<'a> {
         timeline: Option<TimelineId>,
         milvus: Option<&RunningMilvus>,
     ) -> Result<Vec<CollectionAtPoint>> {
-        let (began, warning_count, note_count) = (Instant::now(), self.warnings.len(), self.notes.len());
+        let began = Instant::now();
+        let warning_count = self.warnings.len();
+        let note_count = self.notes.len();
         let is_unarchived = |warning: &Warning| {
             matches!(
                 warning,
@@ -389,7 +391,8 @@ impl<'a> Reader<'a> {
     /// Names earlier drops that the user may have meant.
     fn mention_earlier(&mut self, drops: &Drops, collections: &[CollectionAtPoint]) {
         let mut left_out = BTreeSet::new();
-        let (mut larger, mut smaller) = (BTreeSet::new(), BTreeSet::new());
+        let mut larger = BTreeSet::new();
+        let mut smaller = BTreeSet::new();
         for FoundDrop { name, rows, at_ms, timeline, before, is_task, is_truncate, .. } in &drops.earlier {
             let Some(later) = collections.iter().find(|collection| collection.archived.name() == *name) else {
                 left_out.insert(name.to_string());
@@ -441,7 +444,8 @@ impl<'a> Reader<'a> {
         };
         let earlier = self.select_newest(&instance).await?.and_then(|rows| rows.consistent_revision);
         let Some(revision) = earlier else { return Ok(None) };
-        let (warnings, notes) = (self.warnings.len(), self.notes.len());
+        let warnings = self.warnings.len();
+        let notes = self.notes.len();
 
         let (_, keys) = self.keys(PointInTime::Revision(revision), Some(timeline)).await?;
         if let Some(note) = step_back((newest.revision, newest.iter()), (revision, keys.iter())) {

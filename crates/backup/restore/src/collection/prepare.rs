@@ -95,7 +95,8 @@ async fn plan_all(
         planner.reader.warnings.push(Warning::Reported(text));
     }
 
-    let (mut collections, mut jobs) = (Vec::new(), Vec::new());
+    let mut collections = Vec::new();
+    let mut jobs = Vec::new();
     for mut contents in planner.reader.find_binlogs(found, reporter).await? {
         contents.check_convertible(archive, reporter).await?;
         let repeated_keys = contents.count_live_rows(archive).await;
@@ -156,7 +157,8 @@ impl Planner<'_> {
         if !matches!(self.request.selection, Selection::Database(_)) || self.request.replace {
             return Ok(found);
         }
-        let (mut wanted, mut existing) = (Vec::new(), Vec::new());
+        let mut wanted = Vec::new();
+        let mut existing = Vec::new();
         for collection in found {
             let target = target_name(self.request, &collection.archived.name())?;
             let job = StagedCollection::new(collection.archived.clone(), target);

@@ -91,7 +91,8 @@ impl CollectionPlan {
                     TargetAction::Resume => "completes the interrupted restore of",
                 };
                 let rows = plural_range(&collection.bound_rows(), "row");
-                let (source, time) = (printable(&collection.source), collection.end_ms().to_readable());
+                let source = printable(&collection.source);
+                let time = collection.end_ms().to_readable();
                 writeln!(f, "  {action} {}: {rows} of {source}, as of {time}", collection.target)?;
             }
             if !others.is_empty() {
@@ -181,7 +182,8 @@ impl fmt::Display for PlannedCollection {
         writeln!(f, "{} at revision {revision} ({at_ms}), timeline {timeline}", printable(source))?;
         writeln!(f, "  {} in {}", plural_range(&self.bound_rows(), "row"), plural(self.segments, "segment"))?;
         if let Some(ReplayedWrites { until_ms, inserts, deletes }) = self.verdict.replayed {
-            let (inserts, deletes) = (plural(inserts, "insert"), plural(deletes, "delete"));
+            let inserts = plural(inserts, "insert");
+            let deletes = plural(deletes, "delete");
             writeln!(f, "  with the unflushed writes up to {until_ms}, from the row log: {inserts}, {deletes}")?;
         }
         if self.objects > 0 {

@@ -243,7 +243,8 @@ impl Reader<'_> {
         wanted: &BTreeSet<CollectionId>,
     ) -> Result<Selected> {
         // Other collections may have older checkpoints, and binlogs with later writes.
-        let (keys, roots) = (instance.keys, &instance.layout.roots);
+        let keys = instance.keys;
+        let roots = &instance.layout.roots;
         let is_wanted = |(key, _): &(&[u8], &[u8])| match Key::parse(roots, key) {
             Ok(Key::Collection(_, id)) => wanted.contains(&id),
             Ok(Key::Logs(_, path, _) | Key::Segment(path)) => wanted.contains(&path.collection),
@@ -288,7 +289,8 @@ impl Reader<'_> {
     ) {
         let is_partition = self.wanted.partition.is_some();
         for collection in collections.iter_mut() {
-            let (id, name) = (id_of(collection), collection.archived.name());
+            let id = id_of(collection);
+            let name = collection.archived.name();
             let segments = match conversion.builder.segments(id) {
                 _ if rows.unread.contains(&id) => {
                     collection.verdict.omits_writes = true;

@@ -89,13 +89,15 @@ impl<'a> CopyFinder<'a> {
 
     /// Separates the files that need a proof from those that the index alone decides.
     fn sort(&self, archived: &'a ArchivedFiles, damaged: &'a [DamagedCollection]) -> (FoundCopies, Vec<Ambiguous<'a>>) {
-        let (mut found, mut ambiguous) = (FoundCopies::new(), Vec::new());
+        let mut found = FoundCopies::new();
+        let mut ambiguous = Vec::new();
         for instance in &self.checked.instances {
             let roots = &instance.layout.roots;
             let of_instance = damaged.iter().filter(|collection| collection.root == roots.root);
             let mut keys = None;
             for file in of_instance.flat_map(DamagedCollection::files) {
-                let (versions, candidates) = (archived.versions(&file.path), archived.candidates(file));
+                let versions = archived.versions(&file.path);
+                let candidates = archived.candidates(file);
                 let is_unique = !is_written_again(&file.path) && file.class != ObjectClass::IndexFile;
                 let copy = match (&versions[..], &candidates[..]) {
                     ([], _) => Err(NoCopy::NotArchived),

@@ -184,7 +184,8 @@ pub(super) async fn add_changed(
 ) -> Result<Vec<DamagedCollection>> {
     reporter.step("reading Milvus's files");
     let known: BTreeSet<&str> = checked.report.files().map(|file| file.path.as_str()).collect();
-    let (mut damaged, mut skipped) = (Vec::new(), 0);
+    let mut damaged = Vec::new();
+    let mut skipped = 0;
     for instance in &checked.instances {
         let mut comparisons = Vec::new();
         for object in instance.needed() {

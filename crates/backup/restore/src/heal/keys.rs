@@ -51,7 +51,9 @@ pub(super) fn plan_changes(checked: &Checked, losses: &[PlannedLoss], now_ms: u6
                 )));
             };
 
-            let (before, after, sessions) = (value.to_vec(), value.to_vec(), sessions.clone());
+            let before = value.to_vec();
+            let after = value.to_vec();
+            let sessions = sessions.clone();
             let change = changes.entry(name.clone()).or_insert(KeyChange { key: name, sessions, before, after });
             let edited = remedy.edit(file, &key, &change.after, now_ms);
             change.after =

@@ -119,7 +119,8 @@ pub async fn prepare(
     let changes = keys::plan_changes(&checked, &plan.losses, UnixMillis::now().unsigned())?;
     plan.keys = changes.iter().map(|change| change.key.clone()).collect();
 
-    let (config, identities) = (config.clone(), identities.clone());
+    let config = config.clone();
+    let identities = identities.clone();
     Ok(PreparedHeal { config, identities, request, source, milvus, archived, checked, damaged, copies, changes, plan })
 }
 
@@ -266,7 +267,8 @@ impl HealRequest {
 }
 
 fn find_nesting(config: &Config, checked: &Checked) -> Option<Nesting> {
-    let (bucket, known) = (&checked.milvus.bucket, config.milvus.as_ref().and_then(configured_subfolder));
+    let bucket = &checked.milvus.bucket;
+    let known = config.milvus.as_ref().and_then(configured_subfolder);
     checked.instances.iter().find_map(|one| Nesting::find(bucket, &one.layout, &one.catalog, known.clone()))
 }
 

@@ -76,7 +76,8 @@ pub(super) fn without_misplaced(checked: &Checked, damaged: Vec<DamagedCollectio
 pub(super) fn run(folder: &Path, moves: &[PlannedMove]) -> Result<u64> {
     let mut count = 0;
     for planned in moves {
-        let (from, to) = (folder.join(&planned.from), folder.join(&planned.to));
+        let from = folder.join(&planned.from);
+        let to = folder.join(&planned.to);
         // otherwise, another process has moved it since the check
         if from.exists() && !to.exists() {
             rename(&from, &to).map_err(|cause| Error::local("move", &from, cause))?;

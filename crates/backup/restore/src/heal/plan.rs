@@ -120,16 +120,20 @@ impl HealPlan {
     pub fn lines(&self) -> Vec<String> {
         let mut lines: Vec<String> = self.doubt_about_settings.iter().map(|doubt| format!("{doubt}.")).collect();
         for moves in self.moves.chunk_by(|one, next| one.collection == next.collection) {
-            let (PlannedMove { collection, from, to }, files) = (&moves[0], plural(moves.len() as u64, "file"));
+            let PlannedMove { collection, from, to } = &moves[0];
+            let files = plural(moves.len() as u64, "file");
             lines.push(format!("{collection}: move {files} to where Milvus reads them, for example {from} to {to}."));
         }
         for copies in self.copies.chunk_by(|one, next| one.collection == next.collection) {
-            let (files, bytes) = (copies.len() as u64, copies.iter().map(|copy| copy.bytes).sum::<u64>());
+            let files = copies.len() as u64;
+            let bytes = copies.iter().map(|copy| copy.bytes).sum::<u64>();
             let replaced = match copies.iter().filter(|copy| copy.replaces).count() {
                 0 => String::new(),
                 count => format!(", overwriting {}", plural(count as u64, "damaged file")),
             };
-            let (name, files, bytes) = (&copies[0].collection, plural(files, "file"), byte_size(bytes));
+            let name = &copies[0].collection;
+            let files = plural(files, "file");
+            let bytes = byte_size(bytes);
             lines.push(format!("{name}: copy {files} ({bytes}) from the archive{replaced}."));
         }
         if self.copies.iter().any(|copy| copy.lists_files) {

@@ -40,7 +40,8 @@ impl HealReport {
             lines.push(format!("Moved: {}.", plural(self.files_moved, "file")));
         }
         if self.files_copied > 0 {
-            let (files, bytes) = (plural(self.files_copied, "file"), byte_size(self.bytes_copied));
+            let files = plural(self.files_copied, "file");
+            let bytes = byte_size(self.bytes_copied);
             lines.push(format!("Copied and verified: {files} ({bytes})."));
         }
         lines.extend(self.accepted.iter().map(|loss| format!("{}: {}.", loss.collection, loss.describe_remedy())));

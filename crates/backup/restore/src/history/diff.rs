@@ -61,12 +61,14 @@ impl Differences {
     /// Compares everything, or only the Milvus at `root`.
     pub fn between(old: &KeySpace, new: &KeySpace, root: Option<&str>) -> Self {
         let is_wanted = |of: &str| root.is_none_or(|root| find_root([of], root).is_some());
-        let (old_milvus, new_milvus) = (Deployments::of(old.iter()), Deployments::of(new.iter()));
+        let old_milvus = Deployments::of(old.iter());
+        let new_milvus = Deployments::of(new.iter());
         let mut milvus = Difference::between(&old_milvus, &new_milvus);
         milvus.retain(|one| is_wanted(&one.event.root));
-        let (old_objects, new_objects) = (objects(old, is_wanted), objects(new, is_wanted));
-        let ((added, added_bytes), (removed, removed_bytes)) =
-            (only_in(&new_objects, &old_objects), only_in(&old_objects, &new_objects));
+        let old_objects = objects(old, is_wanted);
+        let new_objects = objects(new, is_wanted);
+        let (added, added_bytes) = only_in(&new_objects, &old_objects);
+        let (removed, removed_bytes) = only_in(&old_objects, &new_objects);
         let is_other = |key: &[u8]| root.is_none() && !old_milvus.owns(key) && !new_milvus.owns(key);
         let objects = ObjectDifferences { added, added_bytes, removed, removed_bytes };
         Self { milvus, objects, keys: KeyDifferences::between(old, new, is_other) }

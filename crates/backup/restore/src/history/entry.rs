@@ -99,7 +99,9 @@ impl HistoryEntry {
 
 impl EntryContent {
     pub(super) fn gap(before: Position, after: Position, cause: &Cause) -> Self {
-        let (first, last, since) = (before.revision.next(), after.revision, before.at_ms);
+        let first = before.revision.next();
+        let last = after.revision;
+        let since = before.at_ms;
         let detail = format!("the changes of revisions {first} to {last}, since {since}, are not known: {cause}");
         Self::Interruption { kind: "gap", action: "found", detail }
     }

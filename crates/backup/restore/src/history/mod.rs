@@ -64,7 +64,9 @@ impl History {
     /// # Errors
     /// Its timeline does not exist, or it ends before it begins.
     pub fn new(archive: Archive, query: HistoryQuery, catalog: &Catalog) -> Result<Self> {
-        let (bounds, milvus, selected) = (Bounds::of(&query, catalog)?, Deployments::default(), BTreeSet::new());
+        let bounds = Bounds::of(&query, catalog)?;
+        let milvus = Deployments::default();
+        let selected = BTreeSet::new();
         Ok(Self {
             archive,
             query,
@@ -137,7 +139,8 @@ impl History {
     async fn replay(&mut self, catalog: &Catalog, timeline: &Timeline, sink: &mut dyn Sink) -> Result<bool> {
         let Some(Position { revision: from, .. }) = self.position else { return Ok(false) };
         let at = |revision, at_ms| Position { timeline: timeline.id, revision, at_ms };
-        let (mut wanted, mut is_beyond) = (Vec::<&Segment>::new(), false);
+        let mut wanted = Vec::<&Segment>::new();
+        let mut is_beyond = false;
         let segments = timeline.chain_after(from).map(|piece| &piece.segment);
         for segment in segments.take_while(|segment| !catalog.is_damaged(&segment.stored.path)) {
             let last = at(segment.last, segment.last_at_ms);

@@ -78,11 +78,12 @@ impl FromStr for KindFilter {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (kinds, actions) =
-            ([Subject::NAMES, &["key", "gap", "restore"]].concat(), [Action::NAMES, &["put"]].concat());
+        let kinds = [Subject::NAMES, &["key", "gap", "restore"]].concat();
+        let actions = [Action::NAMES, &["put"]].concat();
         let known = |word: &str| kinds.iter().chain(&actions).find(|name| name.eq_ignore_ascii_case(word)).copied();
         text.trim().split(['.', '-', '_']).map(known).collect::<Option<_>>().map(Self).ok_or_else(|| {
-            let (kinds, actions) = (kinds.join(", "), actions.join(", "));
+            let kinds = kinds.join(", ");
+            let actions = actions.join(", ");
             format!("use a kind ({kinds}), an action ({actions}), or both, such as collection.dropped")
         })
     }

@@ -110,7 +110,8 @@ impl RowHistory {
     /// Reads the head of the first file, and side by side those of the next ones up to a time, as far as there is room.
     async fn read_heads(&mut self, archive: &HeldFiles, files: &[RowLogFile], until_ms: UnixMillis) {
         self.heads.clear();
-        let (mut reads, mut len) = (Vec::new(), 0u64);
+        let mut reads = Vec::new();
+        let mut len = 0u64;
         for RowLogFile { file, .. } in files {
             len = len.saturating_add(file.head.len);
             if !reads.is_empty() && (file.oldest_ms > until_ms || len > HISTORY_HEADS_LEN_MAX) {

@@ -61,7 +61,8 @@ async fn the_command_takes_a_bounded_number_of_round_trips_for_five_and_fifty_ho
         faults.delay_listings(Duration::from_secs(1));
 
         // the steps of `eyrie history`, with a run of deletes for which it offers an undo
-        let (archive, began) = (unguarded::open(&bucket), Instant::now());
+        let archive = unguarded::open(&bucket);
+        let began = Instant::now();
         let reading = archive.read_catalog().await.unwrap();
         list_written_seconds(&config, &archive).await;
         let (history, entries) = read_history(&archive, &reading).await;
@@ -150,7 +151,8 @@ impl AgedArchive {
     async fn lengthen_catalog(&mut self) {
         loop {
             let catalog = self.writer.catalog();
-            let (head, checkpoint) = (catalog.head().seq.0, catalog.checkpoint().map_or(0, |link| link.seq.0));
+            let head = catalog.head().seq.0;
+            let checkpoint = catalog.checkpoint().map_or(0, |link| link.seq.0);
             if head > RECORDS_LISTED_MAX as u64 && head - checkpoint >= CHECKPOINT_EVERY - 2 {
                 return;
             }
@@ -183,7 +185,8 @@ impl AgedArchive {
     }
 
     async fn add_segment(&mut self) {
-        let (revision, at_ms) = (self.revision, self.at_ms);
+        let revision = self.revision;
+        let at_ms = self.at_ms;
         let changes = RevisionChanges { revision, received_at: at_ms, events: vec![Event::Delete { key: "a".into() }] };
         let content = segment::Segment { previous: self.segment_hash, revisions: vec![changes] }.encode();
         self.segment_hash = Sha256::of(&content).0;
@@ -222,9 +225,11 @@ impl AgedArchive {
 
     /// Records that the row log ends with its last file.
     async fn mark_rows(&mut self, file: Option<RowFile>) {
-        let (began_ms, from) = (BEGAN_MS, Revision(1));
+        let began_ms = BEGAN_MS;
+        let from = Revision(1);
         let log = RowLogStart { began_ms, from, queue: "kafka".into(), is_streaming: true, lacks_until_ms: None };
-        let (parts, newest_ms) = (self.row_files.len() as u64, self.row_files.last().unwrap().newest_ms);
+        let parts = self.row_files.len() as u64;
+        let newest_ms = self.row_files.last().unwrap().newest_ms;
         let mark = RowMark { parts, newest_ms, complete_ms: newest_ms, ..RowMark::default() };
         self.writer.append(RecordBody::RowsCut(RowsCut { log, file, mark })).await.unwrap();
     }

@@ -59,7 +59,9 @@ impl BucketReport {
         present: &Sizes,
         archived: Option<&ArchivedFiles>,
     ) -> Self {
-        let (mut files_checked, mut sizes_unknown, mut is_any_found) = (0, 0, false);
+        let mut files_checked = 0;
+        let mut sizes_unknown = 0;
+        let mut is_any_found = false;
         let mut files_elsewhere = 0;
         for instance in instances {
             for object in instance.needed() {

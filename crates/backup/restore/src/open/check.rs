@@ -43,11 +43,13 @@ impl Opened {
         if self.objects.served.totals().is_some() {
             return Ok(None);
         }
-        let (archive, path) = (self.objects.archive.clone(), self.path().to_owned());
+        let archive = self.objects.archive.clone();
+        let path = self.path().to_owned();
         let request = self.restore_request(request);
 
         // planning computes for minutes without a pause, which would delay requests
-        let (runtime, (mut sender, receiver)) = (tokio::runtime::Handle::current(), oneshot::channel());
+        let runtime = tokio::runtime::Handle::current();
+        let (mut sender, receiver) = oneshot::channel();
         let work = move || {
             let compared = runtime.block_on(async {
                 tokio::select! {

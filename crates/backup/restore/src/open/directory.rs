@@ -200,7 +200,9 @@ impl OpenedDirectory {
     pub(super) fn objects(&self, state: &OpenedState) -> Result<EntryTable> {
         let damaged = |cause: &dyn std::fmt::Display| self.damaged(format!("{OBJECTS}: {cause}"));
         let mut file = File::open(self.path.join(OBJECTS)).map_err(|cause| damaged(&cause))?;
-        let (mut table, mut decoder, mut hash) = (EntryTable::default(), PieceDecoder::default(), sha2::Sha256::new());
+        let mut table = EntryTable::default();
+        let mut decoder = PieceDecoder::default();
+        let mut hash = sha2::Sha256::new();
 
         let mut buffer = vec![0; PACK_BLOCK_LEN];
         while let len @ 1.. = file.read(&mut buffer).map_err(|cause| damaged(&cause))? {
@@ -263,7 +265,8 @@ pub(super) fn write_objects(path: &Path, table: &EntryTable) -> Result<Sha256> {
     let unfinished = path.join(OBJECTS_UNFINISHED);
     let write = || -> io::Result<Sha256> {
         absent(std::fs::remove_file(&unfinished))?;
-        let (mut file, mut hash) = (atomic::create(&unfinished)?, sha2::Sha256::new());
+        let mut file = atomic::create(&unfinished)?;
+        let mut hash = sha2::Sha256::new();
         for portion in encode_sorted(|| table.entries.values().map(Line::Mirrored)) {
             hash.update(&portion);
             file.write_all(&portion)?;

@@ -46,7 +46,8 @@ const PORTS: [&str; 10] = [
 impl Opened {
     /// The settings for the first Milvus instance; `None` if there is none, or if the archive has no objects.
     pub fn milvus_settings(&self, at: &Addresses, access: &Access) -> Option<MilvusSettings> {
-        let (milvus, root_path) = (self.state.milvus.first()?, self.state.root_path.as_ref()?);
+        let milvus = self.state.milvus.first()?;
+        let root_path = self.state.root_path.as_ref()?;
         let mut settings = MilvusSettings::default();
         settings.set("etcd.endpoints", at.etcd.to_string());
         settings.set("etcd.rootPath", &*milvus.root);

@@ -97,7 +97,8 @@ impl OpenRequest {
     pub async fn prepare(self, archive: &Archive, into: &OpenedDirectory, reporter: &Reporter) -> Result<PreparedOpen> {
         let catalog = archive.read_catalog_for(self.point.at(), self.point.timeline).await?.catalog;
         let timeline = catalog.resolve(self.point.with_scope(Scope::MetadataOnly))?.timeline;
-        let (rewritten, from) = (Bucket::memory(), self.objects_from);
+        let rewritten = Bucket::memory();
+        let from = self.objects_from;
         let at = from.clone().filter(|root| !root.is_folder());
         let objects = match catalog.timeline(timeline).is_some_and(|timeline| timeline.source.objects) {
             true => ObjectMode::Restore(ObjectsTarget { bucket: rewritten.clone(), at, from, into_existing: false }),

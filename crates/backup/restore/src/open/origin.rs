@@ -67,7 +67,8 @@ impl ArchivedObjects {
         F: Future<Output = Result<T>>,
     {
         let entry = self.served.get(key)?;
-        let (place, outcome) = (entry.stored.path.clone(), read(self.archive.clone(), entry.clone()).await);
+        let place = entry.stored.path.clone();
+        let outcome = read(self.archive.clone(), entry.clone()).await;
         let (entry, outcome) = self.served.index.follow(entry, outcome, read).await;
         if outcome.is_ok() && entry.stored.path != place {
             self.served.replace(entry);

@@ -103,7 +103,8 @@ impl Promotion {
         let copies = self.from.pending_exports().map(|one| async { self.copy(&one).await.map(|()| one) });
         let copies = futures::stream::iter(copies).buffer_unordered(self.to.parallel());
         let mut batches = copies.ready_chunks(PROMOTION_RECORDED_AT_ONCE);
-        let (mut first_failure, mut failures) = (None, 0);
+        let mut first_failure = None;
+        let mut failures = 0;
         while failures < PROMOTION_FAILURES_MAX
             && let Some(batch) = batches.next().await
         {

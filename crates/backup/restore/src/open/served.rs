@@ -79,7 +79,8 @@ impl ServedObjects {
     }
 
     fn new(archive: &HeldFiles, known: Known) -> Self {
-        let (index, index_for_listings) = (CurrentIndex::new(archive), CurrentIndex::new(archive));
+        let index = CurrentIndex::new(archive);
+        let index_for_listings = CurrentIndex::new(archive);
         Self { known: RwLock::new(known), index, index_for_listings }
     }
 

@@ -37,7 +37,8 @@ impl FreeSpace {
     /// # Errors
     /// The objects cannot fit.
     pub fn check(&self, bytes: u64) -> Result<Option<String>> {
-        let (needed, free) = (byte_size(bytes), byte_size(self.available_bytes));
+        let needed = byte_size(bytes);
+        let free = byte_size(self.available_bytes);
         let what =
             format!("the missing objects need at least {needed}, and {} has only {free} free", self.folder.display());
         let next = "free some space or enlarge that volume, and run this command again";

@@ -72,7 +72,8 @@ impl Drop for RestoreReport {
 impl fmt::Display for RestoreReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.warnings)?;
-        let (revision, at_ms) = (self.revision, self.at_ms);
+        let revision = self.revision;
+        let at_ms = self.at_ms;
         match self.shard {
             Some(shard) => writeln!(f, "Shard {shard} of the objects of revision {revision} ({at_ms}) is done.")?,
             None => {
@@ -80,7 +81,8 @@ impl fmt::Display for RestoreReport {
             }
         }
         if !self.metadata.is_empty() {
-            let (digest, revision) = (&self.restored_digest, self.final_revision);
+            let digest = &self.restored_digest;
+            let revision = self.final_revision;
             writeln!(f, "The written data was read back and verified: {digest}, revision {revision}.")?;
         }
         self.metadata.iter().try_for_each(|target| writeln!(f, "  {target}"))?;

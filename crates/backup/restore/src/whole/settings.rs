@@ -138,12 +138,14 @@ impl RestoredSettings {
             settings.set(PURSUIT_MODE, "false");
         }
         let secrets: Vec<String> = settings.secrets.iter().cloned().collect();
-        let (text, mut config) = (write_milvus(&settings, &version), config.map(|config| places.adapt_backup(config)));
+        let text = write_milvus(&settings, &version);
+        let mut config = config.map(|config| places.adapt_backup(config));
         let key_file = places.request.invocation.key_file.as_deref();
         let missing_secrets = config.as_mut().map(|config| replace_lost_secrets(config, key_file)).unwrap_or_default();
 
         let folder = settings_folder(target, &format!("{text}{config:?}"));
-        let (milvus_file, backup_file) = (folder.join(MILVUS_FILE), folder.join(BACKUP_FILE));
+        let milvus_file = folder.join(MILVUS_FILE);
+        let backup_file = folder.join(BACKUP_FILE);
         if let Some(section) = config.as_mut().and_then(|config| config.milvus.as_mut()) {
             section.settings = Some(milvus_file.clone());
         }
@@ -275,7 +277,8 @@ impl Places<'_> {
         let Some((scheme, rest)) = self.other_server(archived).and_then(|server| server.split_once("://")) else {
             return;
         };
-        let (is_secure, authority) = (scheme == "https", rest.split('/').next().unwrap_or(rest));
+        let is_secure = scheme == "https";
+        let authority = rest.split('/').next().unwrap_or(rest);
         let with_port = authority.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
         let (host, port) = with_port.unwrap_or((authority, if is_secure { "443" } else { "80" }));
 

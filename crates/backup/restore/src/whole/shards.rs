@@ -32,7 +32,8 @@ pub(super) struct VerifiedRanges(Vec<(SourcePath, SourcePath)>);
 impl Receipt {
     /// The receipt for these objects, sorted by name. `None` if the bucket would not show that one is written again.
     pub(super) fn of(shard: Shard, objects: impl Iterator<Item = (Entry, ListedFile)>) -> Option<Self> {
-        let (mut hash, mut range) = (blake3::Hasher::new(), None);
+        let mut hash = blake3::Hasher::new();
+        let mut range = None;
         for (entry, ListedFile { len, etag, modified_ns }) in objects {
             if etag.is_none() && modified_ns.is_none() {
                 return None;

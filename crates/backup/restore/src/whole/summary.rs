@@ -290,7 +290,9 @@ mod tests {
     #[test]
     fn only_a_range_of_rows_is_explained() {
         let write = |deletes: u64| {
-            let (name, aliases, count) = ("birds".to_owned(), Vec::new(), 55 - deletes..=55);
+            let name = "birds".to_owned();
+            let aliases = Vec::new();
+            let count = 55 - deletes..=55;
             let birds = [CollectionRows { name, aliases, rows: 55, deletes, has_uncounted_writes: false, count }];
             fmt::from_fn(|f| write_collections(f, &birds)).to_string()
         };

@@ -199,7 +199,9 @@ impl ClusterTarget {
     /// A cluster of one member. Its IDs are random, so that clients can't mistake it for another.
     pub fn single(name: &str, data_dir: PathBuf) -> Self {
         let id = || u64::from_str_radix(&ids::random_hex(8), 16).unwrap_or(1).max(1);
-        let (cluster, member, name) = (ClusterId(id()), MemberId(id()), name.to_owned());
+        let cluster = ClusterId(id());
+        let member = MemberId(id());
+        let name = name.to_owned();
         let peer_urls = vec![Self::PEER_URL.to_owned()];
         let initial_member =
             Member { id: member, name: name.clone(), peer_urls, client_urls: Vec::new(), learner: false };

@@ -39,7 +39,8 @@ impl Api {
         if len.is_some_and(|len| len.parse() != Ok(blob.record.len)) {
             return Err(s3_error!(IncompleteBody));
         }
-        let (sums, trailers) = (hasher.finalize(), request.trailing_headers.as_ref().and_then(|all| all.take()));
+        let sums = hasher.finalize();
+        let trailers = request.trailing_headers.as_ref().and_then(|all| all.take());
         let computed = [
             ("content-md5", header("content-md5").map(|_| BASE64_STANDARD.encode(blob.record.md5))),
             (CRC32, sums.checksum_crc32),

@@ -21,7 +21,8 @@ impl Api {
     }
 
     pub(super) async fn list_v1(&self, input: ListObjectsInput) -> S3Result<ListObjectsOutput> {
-        let (prefix, marker) = (input.prefix.unwrap_or_default(), input.marker.unwrap_or_default());
+        let prefix = input.prefix.unwrap_or_default();
+        let marker = input.marker.unwrap_or_default();
         let page = self.page(&prefix, input.delimiter.as_deref(), &marker, input.max_keys).await?;
         let names = NameEncoding(input.encoding_type.is_some());
         Ok(ListObjectsOutput {

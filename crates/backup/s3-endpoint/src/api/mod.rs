@@ -33,7 +33,8 @@ macro_rules! calls {
         #[async_trait::async_trait]
         impl S3 for Api {
             $(async fn $call(&self, request: S3Request<$input>) -> S3Result<S3Response<$output>> {
-                let ($api, $request) = (self, request);
+                let $api = self;
+                let $request = request;
                 let output: S3Result<$output> = $body;
                 output.map(S3Response::new)
             })*

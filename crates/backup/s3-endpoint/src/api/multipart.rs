@@ -18,7 +18,8 @@ impl Api {
         &self,
         input: CreateMultipartUploadInput,
     ) -> S3Result<CreateMultipartUploadOutput> {
-        let (key, attributes) = (input.key.clone(), attributes(input.content_type, input.metadata));
+        let key = input.key.clone();
+        let attributes = attributes(input.content_type, input.metadata);
         let upload_id = Some(self.change(move |writer| Ok(writer.begin_upload(key, attributes))).await?);
         Ok(CreateMultipartUploadOutput {
             bucket: Some(input.bucket),
@@ -80,7 +81,8 @@ impl Api {
         if input.if_match.is_some() || input.if_none_match.is_some() {
             self.load_key(&input.key).await?;
         }
-        let (bucket, key) = (Some(input.bucket), Some(input.key.clone()));
+        let bucket = Some(input.bucket);
+        let key = Some(input.key.clone());
         let parts = input.multipart_upload.and_then(|upload| upload.parts).unwrap_or_default();
         let written = self.change(move |writer| {
             let object = assemble(find(writer, &input.upload_id, &input.key)?, &parts)?;

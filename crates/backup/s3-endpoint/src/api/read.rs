@@ -76,7 +76,8 @@ impl Api {
     /// Waits for the first block, so that most failures become a status that clients retry. Later ones break the
     /// connection.
     pub(super) async fn content(&self, key: &str, object: &Object, range: Range<u64>) -> S3Result<ByteStream> {
-        let (warn, name) = (self.warn.clone(), key.to_owned());
+        let warn = self.warn.clone();
+        let name = key.to_owned();
         let report = move |error: &io::Error| warn(format!("cannot serve the object {name}: {error}"));
         let begun = async {
             let mut rest = self.bucket.read(key, object, range).await?.fuse();

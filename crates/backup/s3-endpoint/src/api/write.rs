@@ -41,7 +41,8 @@ impl Api {
         };
         let object = Object::new(vec![blob.clone()], blob.etag(), attributes);
         let object = self.change(move |writer| Ok(writer.put(&input.key, object, None))).await?;
-        let (e_tag, last_modified) = (etag(&object.etag), Some(timestamp(object.modified_ms)));
+        let e_tag = etag(&object.etag);
+        let last_modified = Some(timestamp(object.modified_ms));
         let result = CopyObjectResult { e_tag, last_modified, ..Default::default() };
         Ok(CopyObjectOutput { copy_object_result: Some(result), ..Default::default() })
     }

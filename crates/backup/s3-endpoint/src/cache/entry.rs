@@ -36,7 +36,8 @@ enum Progress {
 
 impl Entry {
     pub(super) fn new(wanted: &Wanted, file: Option<PathBuf>) -> Self {
-        let (len, is_verified_in_order) = (wanted.len, wanted.verification != Verification::AtEnd);
+        let len = wanted.len;
+        let is_verified_in_order = wanted.verification != Verification::AtEnd;
         Self {
             file,
             len,
@@ -79,7 +80,8 @@ impl Entry {
 
     /// Reads a range, as far as it is verified.
     pub(super) fn read(self: Arc<Self>, range: Range<u64>) -> ByteStream {
-        let (Range { start, end }, progress) = (range, self.progress.subscribe());
+        let Range { start, end } = range;
+        let progress = self.progress.subscribe();
         let blocks =
             futures::stream::try_unfold((self, progress, start), move |(entry, mut progress, at)| async move {
                 if at >= end {

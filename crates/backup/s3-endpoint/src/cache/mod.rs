@@ -69,7 +69,8 @@ impl Cache {
             std::fs::remove_dir_all(&dir)?;
         }
         atomic::create_dir(&dir)?;
-        let (memory, files) = (Tier::new(capacity.min(MEMORY_CACHE_LEN)), Tier::new(capacity));
+        let memory = Tier::new(capacity.min(MEMORY_CACHE_LEN));
+        let files = Tier::new(capacity);
         let state =
             Mutex::new(State { memory, files, seen: HashSet::new(), last_file: 0, peak_rate: FAST_ORIGIN_RATE });
         Ok(Arc::new(Self { dir, origin, downloads: Semaphore::new(DOWNLOADS_MAX), state }))
@@ -112,7 +113,8 @@ impl Cache {
             let start = number * block_len;
             let len = block_len.min(object.len - start);
             let block = Wanted { block: Some(start), len, verification: Verification::InOrder, ..object.clone() };
-            let (cache, within) = (self.clone(), range.start.saturating_sub(start)..len.min(range.end - start));
+            let cache = self.clone();
+            let within = range.start.saturating_sub(start)..len.min(range.end - start);
             async move { cache.read_one(block, within).await }
         });
         futures::stream::iter(reads).buffered(BLOCKS_AT_ONCE).try_flatten().boxed()
@@ -141,7 +143,8 @@ impl Cache {
         if seen.len() >= SEEN_NAMES_MAX {
             seen.clear();
         }
-        let (name, is_complete) = (wanted.name(), range == (0..wanted.len));
+        let name = wanted.name();
+        let is_complete = range == (0..wanted.len);
         let is_new = seen.insert(name.clone());
         if !memory.has(&name) && !files.has(&name) {
             // A client that asks for everything and hangs up has enough, unless it has waited for the verification in

@@ -53,8 +53,10 @@ impl Blob {
     ) -> io::Result<Arc<Self>> {
         let mut blob = Self::recorded(dir, BlobRecord { id, len: 0, md5: [0; 16], checksums: Vec::new() });
         blob.set_recorded(false);
-        let (mut file, mut md5) = (atomic::create(&blob.path)?, Md5::new());
-        let (mut content, mut buffer) = (std::pin::pin!(content.fuse()), BytesMut::new());
+        let mut file = atomic::create(&blob.path)?;
+        let mut md5 = Md5::new();
+        let mut content = std::pin::pin!(content.fuse());
+        let mut buffer = BytesMut::new();
         loop {
             while buffer.len() < CHECKED_LEN
                 && let Some(bytes) = content.try_next().await?
@@ -84,7 +86,8 @@ impl Blob {
         blob.set_recorded(false);
         let file = File::options().read(true).write(true).open(from)?;
 
-        let (mut md5, mut block) = (Md5::new(), Vec::with_capacity(CHECKED_LEN));
+        let mut md5 = Md5::new();
+        let mut block = Vec::with_capacity(CHECKED_LEN);
         while (&file).take(CHECKED_LEN as u64).read_to_end(&mut block)? > 0 {
             blob.record.len += block.len() as u64;
             blob.record.checksums.push(crc32c::crc32c(&block));
@@ -109,9 +112,11 @@ impl Blob {
 
     /// Reads a range, and verifies each block.
     pub(super) fn read(self: Arc<Self>, range: Range<u64>) -> ByteStream {
-        let (Range { start, end }, step) = (range, CHECKED_LEN as u64);
+        let Range { start, end } = range;
+        let step = CHECKED_LEN as u64;
         let blocks = futures::stream::iter(start / step..end.div_ceil(step)).then(move |number| {
-            let (blob, at) = (self.clone(), number * step);
+            let blob = self.clone();
+            let at = number * step;
             async move {
                 let block = read_block(blob.path.clone(), at..blob.record.len.min(at + step)).await?;
                 if blob.record.checksums.get(number as usize) != Some(&crc32c::crc32c(&block)) {

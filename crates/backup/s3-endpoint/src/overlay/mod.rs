@@ -89,7 +89,8 @@ impl Object {
 
     /// The content of a written object; `None` for an object of the origin.
     pub fn written_content(&self, range: Range<u64>) -> Option<ByteStream> {
-        let (mut parts, mut at) = (Vec::new(), 0);
+        let mut parts = Vec::new();
+        let mut at = 0;
         for blob in &self.blobs {
             let within = |offset: u64| offset.saturating_sub(at).min(blob.record.len);
             let part = within(range.start)..within(range.end);
@@ -114,8 +115,10 @@ impl Overlay {
 
     /// Reads the overlay, and deletes what interrupted writes left.
     pub(crate) fn open(dir: &Path, origin: Arc<dyn Origin>) -> io::Result<Self> {
-        let (mut names, mut uploads) = (Names::new(origin), BTreeMap::new());
-        let (blobs, mut used) = (dir.join(BLOBS_DIR), HashSet::new());
+        let mut names = Names::new(origin);
+        let mut uploads = BTreeMap::new();
+        let blobs = dir.join(BLOBS_DIR);
+        let mut used = HashSet::new();
         let mut file = |record: blob::BlobRecord| {
             used.insert(record.id);
             Arc::new(Blob::recorded(&blobs, record))
@@ -153,7 +156,8 @@ impl Overlay {
 
     /// Takes over an existing file for an object.
     pub(crate) async fn move_blob_in(&self, from: PathBuf) -> io::Result<Arc<Blob>> {
-        let (dir, id) = (self.blobs.clone(), self.next_number());
+        let dir = self.blobs.clone();
+        let id = self.next_number();
         blocking(move || Blob::move_in(&dir, id, &from)).await
     }
 
@@ -178,7 +182,8 @@ impl Writer<'_> {
 
     /// Writes an object, and ends the upload that it comes from.
     pub(crate) fn put(&mut self, key: &str, object: Object, upload: Option<&str>) -> io::Result<Arc<Object>> {
-        let (object, version) = (Arc::new(object), self.overlay.next_number());
+        let object = Arc::new(object);
+        let version = self.overlay.next_number();
         let record = Record::Written {
             key: key.to_owned(),
             version,

@@ -86,7 +86,8 @@ impl Names {
         self.pending.extend(missing.map(|(key, _)| key.clone()));
 
         let is_left = |one: &OriginObject| !self.export.has(&one.key) || is_missing(&one.key, one.len);
-        let (mut left, mut bytes) = (PagedMap::new(), 0);
+        let mut left = PagedMap::new();
+        let mut bytes = 0;
         for object in self.unchanged_from("").filter(is_left) {
             bytes += object.len;
             left.insert(object.key, object.len);
@@ -131,7 +132,8 @@ impl Names {
 
     /// Lists up to `max` objects and common prefixes that follow `after`.
     pub(crate) fn list(&self, prefix: &str, delimiter: &str, after: &str, max: usize) -> Page {
-        let (mut page, mut last) = (Page::default(), after.to_owned());
+        let mut page = Page::default();
+        let mut last = after.to_owned();
         let mut rest = self.from(prefix.max(after));
         while let Some((key, object)) = rest.next().filter(|(key, _)| key.starts_with(prefix)) {
             let end = key[prefix.len()..].find(delimiter).filter(|_| !delimiter.is_empty());
@@ -187,7 +189,8 @@ impl Names {
 
     /// The origin's objects from this name on, without those that were replaced or deleted.
     fn unchanged_from<'a>(&'a self, first: &str) -> impl Iterator<Item = OriginObject> + use<'a> {
-        let (mut next, mut len) = (first.to_owned(), 1);
+        let mut next = first.to_owned();
+        let mut len = 1;
         let batches = std::iter::from_fn(move || {
             // most callers need only a few
             len = (len * 4).min(ORIGIN_NAMES_AT_ONCE);

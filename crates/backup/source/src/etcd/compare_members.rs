@@ -50,7 +50,8 @@ impl Source {
         let file = &snapshot.digest;
         let until = Instant::now() + AGREE_LIMIT;
         let asked = members.iter().map(|member| self.digest(member, file, until));
-        let (mut digests, mut not_compared) = (Vec::new(), Vec::new());
+        let mut digests = Vec::new();
+        let mut not_compared = Vec::new();
         for (member, response) in members.iter().zip(futures::future::join_all(asked).await) {
             match response {
                 Ok(digest) => digests.push(digest),

@@ -43,7 +43,8 @@ pub struct LiveSummary {
 /// # Errors
 /// A record is invalid.
 pub fn count_and_hash(file: &SnapshotFile) -> Result<LiveSummary, eyrie_disk::Error> {
-    let (mut by_key, mut count) = (Sorter::<KeyName, Numbered>::default(), 0);
+    let mut by_key = Sorter::<KeyName, Numbered>::default();
+    let mut count = 0;
     file.history::<eyrie_disk::Error>(|_, is_tombstone, bytes| {
         let effect = match (is_tombstone, is_bump(bytes)) {
             (true, _) => Effect::Delete,
@@ -89,7 +90,8 @@ impl LiveRecords {
 impl FromIterator<(KeyName, Numbered)> for LiveRecords {
     /// Takes records that are sorted by key, and by number within each key.
     fn from_iter<I: IntoIterator<Item = (KeyName, Numbered)>>(records: I) -> Self {
-        let (mut live, mut records) = (Self::default(), records.into_iter().peekable());
+        let mut live = Self::default();
+        let mut records = records.into_iter().peekable();
         while let Some((name, (number, effect))) = records.next() {
             live.has_bump |= effect == Effect::Bump;
             let is_last = records.peek().is_none_or(|(next, _)| *next != name);

@@ -48,7 +48,9 @@ impl Source {
     pub(crate) async fn members(&self) -> Result<(Vec<Member>, Vec<String>)> {
         let asked =
             self.client.endpoints().iter().map(|address| status(self.client.to_endpoint(address.clone()), address));
-        let (mut members, mut silent, mut last): (Vec<Member>, _, _) = (Vec::new(), Vec::new(), None);
+        let mut members: Vec<Member> = Vec::new();
+        let mut silent = Vec::new();
+        let mut last = None;
         for (address, response) in self.client.endpoints().iter().zip(futures::future::join_all(asked).await) {
             match response {
                 Ok(member) if members.iter().any(|other| other.id == member.id) => {}

@@ -84,7 +84,8 @@ impl Source {
         revision: Revision,
         visit: impl FnMut(KeyValue),
     ) -> Result<Option<Revision>> {
-        let (key, range_end) = (Bytes::copy_from_slice(prefix.max(b"\0")), prefix_end(prefix));
+        let key = Bytes::copy_from_slice(prefix.max(b"\0"));
+        let range_end = prefix_end(prefix);
         let request = RangeRequest { key, range_end, revision: revision.0, ..RangeRequest::default() };
         self.read_range(request, visit).await
     }

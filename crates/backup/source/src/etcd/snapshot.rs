@@ -119,7 +119,8 @@ impl DownloadedSnapshot {
 
     /// What a member with the same data returns instead of the digest if it runs another release, and the revision was raised.
     pub(super) async fn hash_of_other_release(&self) -> Result<Option<u32>> {
-        let (database, live) = (self.database.clone(), self.live.clone());
+        let database = self.database.clone();
+        let live = self.live.clone();
         let hash = tokio::task::spawn_blocking(move || live.hash_of_other_release(&database)).await?;
         hash.map_err(|fault| failed("read", "of the snapshot", fault))
     }
@@ -203,7 +204,9 @@ impl SpillFile {
             eyrie_disk::ErrorKind::StorageVersion => unsupported(&member.endpoint, &fault),
             _ => damaged(fault),
         })?;
-        let (mut revision, mut last, mut milvus) = (Revision(1), None, RootFinder::default());
+        let mut revision = Revision(1);
+        let mut last = None;
+        let mut milvus = RootFinder::default();
         read_history(&database, |revised| {
             revision = revised.revision;
             for event in &revised.events {
@@ -215,7 +218,8 @@ impl SpillFile {
         let LiveSummary { key_count, digest, live } = count_and_hash(&database).map_err(damaged)?;
         let file = self.file.try_clone().map_err(|cause| failed("reopen", self.path.display(), cause))?;
         let revision = Revision(revision.0.max(digest.revision));
-        let (database, live) = (Arc::new(database), Arc::new(live));
+        let database = Arc::new(database);
+        let live = Arc::new(live);
         Ok(DownloadedSnapshot { file, database, live, member, len, sha256, revision, key_count, digest, last, milvus })
     }
 }

@@ -78,7 +78,8 @@ impl Sample {
 
     /// Says how few of the objects of the Milvus at `root` were found.
     pub fn describe(&self, bucket: &Bucket, root: &str) -> String {
-        let (asked, required) = (self.asked.len(), self.required);
+        let asked = self.asked.len();
+        let required = self.required;
         let example = self.asked.first().map(|(_, path)| path.clone()).unwrap_or_default();
         let sampled = if asked as u64 == required { String::new() } else { format!(" ({asked} were checked)") };
         let none = if self.found == 0 { "none".to_owned() } else { format!("only {}", self.found) };

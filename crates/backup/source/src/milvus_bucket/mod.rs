@@ -105,7 +105,8 @@ mod tests {
     use super::*;
 
     fn bucket(root: Option<&str>) -> MilvusBucket {
-        let (bucket, root) = (Bucket::memory(), root.map(str::to_owned));
+        let bucket = Bucket::memory();
+        let root = root.map(str::to_owned);
         MilvusBucket { bucket, objects_at: ObjectRoot::bucket("files"), root, parallel: 1, subfolder: None }
     }
 

@@ -48,7 +48,9 @@ impl PartBuilder {
         let mut counts: Vec<RowCount> = Vec::new();
         for ((collection, time), (inserted, deleted)) in self.requests {
             let upserted = inserted.min(deleted);
-            let (inserted, deleted, at_ms) = (inserted - upserted, deleted - upserted, millis_of(time));
+            let inserted = inserted - upserted;
+            let deleted = deleted - upserted;
+            let at_ms = millis_of(time);
             let count = RowCount { part: number, at_ms, collection, inserted, deleted, upserted };
             match counts.last_mut() {
                 Some(last) if last.collection == collection && last.at_ms.0 / 1000 == at_ms.0 / 1000 => {

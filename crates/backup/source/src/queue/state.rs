@@ -103,7 +103,8 @@ impl LogState {
     /// A log that continues at this mark.
     pub fn new(start: RowLogStart, mark: RowMark, kind: QueueKind) -> Self {
         let (inserts, part, held, ticks, newest, transactions, rounds) = Default::default();
-        let (before_ms, was_cut_before_tick) = (mark.newest_ms, false);
+        let before_ms = mark.newest_ms;
+        let was_cut_before_tick = false;
         Self {
             seen: SeenRows::new(mark.newest_ms, start.is_streaming),
             has_unreadable: false,

@@ -65,7 +65,8 @@ impl Summary {
         let has_only_unusual = self.unusual.count == self.lines.count;
         text += &self.unusual.write("Unusual", if has_only_unusual { LINES_MAX - 2 } else { UNUSUAL_MAX });
         if let Some(run) = deletes {
-            let (rows, collection) = (plural(run.rows, "row"), printable(&run.collection));
+            let rows = plural(run.rows, "row");
+            let collection = printable(&run.collection);
             let start = local_time(UnixMillis(run.before_ms.0 + 1));
             let _ = writeln!(text, "The largest series of deletes: {rows} in `{collection}`, from {start}.");
         }

@@ -80,7 +80,8 @@ pub(super) fn for_agent(mut bucket: BucketConfig, folder: &Path, is_of_user: boo
     }
 
     let as_yaml = |bucket: &BucketConfig| yaml_serde::to_value(bucket).map_err(|error| wrong(error.to_string()));
-    let (mut section, defaults) = (as_yaml(&bucket)?, as_yaml(&BucketConfig::new(bucket.url.clone()))?);
+    let mut section = as_yaml(&bucket)?;
+    let defaults = as_yaml(&BucketConfig::new(bucket.url.clone()))?;
     if let Some(settings) = section.as_mapping_mut() {
         settings.retain(|key, value| *key == "url" || defaults.get(key) != Some(&*value));
     }

@@ -178,7 +178,8 @@ async fn read_archive(archive: &Bucket, findings: &mut Findings) -> Result<bool>
 async fn count_collections(config: &Config, Roots { root, meta, .. }: &Roots) -> Result<Option<u64>> {
     let source = Source::connect(&config.source()?).await?;
     source.fit_members().await?;
-    let (mut census, mut has_keys) = (Census::default(), false);
+    let mut census = Census::default();
+    let mut has_keys = false;
     for folder in ["session", "root-coord/database/collection-info", "root-coord/collection"] {
         let prefix = format!("{root}/{meta}/{folder}/");
         let read = source.pairs_now(prefix.as_bytes(), |pair| {

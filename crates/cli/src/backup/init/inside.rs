@@ -115,7 +115,8 @@ pub(super) struct Findings {
 
 /// Runs the checks in the running agent's container, or in a temporary one.
 pub(super) fn check(site: &dyn Site, files: &AgentFiles, checks: Checks) -> eyrie_deployment::Result<Findings> {
-    let (args, request) = (["backup", "init", "--inside=check"], request(site, files, checks));
+    let args = ["backup", "init", "--inside=check"];
+    let request = request(site, files, checks);
     parse(&if checks.in_agent { site.eyrie().output(&args, &request)? } else { site.run_temporary(&args, &request)? })
 }
 
@@ -131,7 +132,8 @@ pub(super) fn rehearse(site: &dyn Site, files: &AgentFiles) -> eyrie_deployment:
 }
 
 fn request(site: &dyn Site, files: &AgentFiles, checks: Checks) -> Vec<u8> {
-    let (config, secrets) = (files.config.clone(), files.secrets.clone());
+    let config = files.config.clone();
+    let secrets = files.secrets.clone();
     serde_json::to_vec(&Request { config, folder: site.layout().secrets.clone(), secrets, checks }).unwrap_or_default()
 }
 
@@ -186,7 +188,8 @@ impl TemporaryFiles {
     /// Also returns the configuration with their paths, which only this process can open.
     fn write(request: &Request) -> Result<(Self, String)> {
         let folder = std::env::temp_dir();
-        let (mut files, mut config) = (Vec::new(), request.config.clone());
+        let mut files = Vec::new();
+        let mut config = request.config.clone();
         for (name, content) in request.secrets.iter().filter(|(name, _)| name.contains('.') || *name == CA_FILE) {
             let written =
                 create_temporary(&folder).and_then(|mut file| file.write_all(content.as_bytes()).map(|()| file));

@@ -161,7 +161,9 @@ mod tests {
     #[test]
     fn a_key_is_made_only_for_a_new_archive() {
         let folder = tempfile::tempdir().unwrap();
-        let (first, second, nothing) = (flags(folder.path(), "a"), flags(folder.path(), "b"), AgentFiles::default());
+        let first = flags(folder.path(), "a");
+        let second = flags(folder.path(), "b");
+        let nothing = AgentFiles::default();
         let made = choose(&first, &nothing, &[]).unwrap();
         assert!(made.identity.is_some() && choose(&first, &nothing, &[]).unwrap().identity == made.identity);
 

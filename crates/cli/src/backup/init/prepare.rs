@@ -70,7 +70,8 @@ impl<'a> Draft<'a> {
         let archive = Archive { keeps_policy: self.has_backups && !has_written_policy, ..self.archive.clone() };
         let mut files = agent_files(&self.milvus, self.site.layout(), &archive, keys, &self.access);
         let written = files.config.clone();
-        let (mut edits, (_, of_service)) = (carry_over(self.installed, &mut files), self.site.describe_service());
+        let mut edits = carry_over(self.installed, &mut files);
+        let (_, of_service) = self.site.describe_service();
         edits.kept.extend(of_service.kept);
         edits.dropped.extend(of_service.dropped);
         files.secrets.insert(Record::NAME.to_owned(), self.record(written, &files.config).to_text());
@@ -130,7 +131,8 @@ impl Init {
         let given = self.keys.read()?;
         let described = report::describe(site.milvus());
 
-        let (installed, state) = (site.read_files()?, site.state()?);
+        let installed = site.read_files()?;
+        let state = site.state()?;
         let is_same_archive = archive::is_in(&archive, &installed.config);
         let mut draft = Draft::new(site.as_ref(), &archive, &installed);
         let mut warnings = self.compare_installed(&draft, is_same_archive).inspect_err(|_| facts::note(&described))?;
@@ -254,7 +256,8 @@ fn compare_running(milvus: &Milvus, findings: &Findings) -> Result<()> {
     let Some(running) = findings.running.as_ref().and_then(|running| running.resolve(milvus.settings.mode)) else {
         return Ok(());
     };
-    let (running, read) = (Locations::of(&running).keep_names(), Locations::of(&milvus.settings));
+    let running = Locations::of(&running).keep_names();
+    let read = Locations::of(&milvus.settings);
     let mut differences = running.find_moves(&read, &findings.locations);
 
     // The kind of queue is only derived from the report, which also keeps the old one after a switch.

@@ -30,7 +30,8 @@ pub(super) fn describe(milvus: &Milvus) -> String {
         Queue::LocalWoodpecker { path } => format!("Woodpecker in {path}"),
         Queue::Other(kind) => kind.clone(),
     };
-    let (endpoints, root) = (settings.etcd.endpoints.join(","), &settings.etcd.root_path);
+    let endpoints = settings.etcd.endpoints.join(",");
+    let root = &settings.etcd.root_path;
     let stated: Vec<&str> = milvus.overrides.iter().map(|(name, _)| name).collect();
     let stated = match stated[..] {
         [] => String::new(),

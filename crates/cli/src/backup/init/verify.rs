@@ -130,8 +130,11 @@ fn warn_of_clear_data(status: &Value) -> Option<String> {
 
 /// Returns the agent's status, and the output of `check`.
 fn wait_for_point(site: &dyn Site, files: &AgentFiles, is_new: bool) -> Result<(Value, String)> {
-    let (mut progress_at, mut copying, mut shown) = (Instant::now(), Copying::default(), String::new());
-    let (mut alarm_at, mut shown_at): (Option<Instant>, Option<Instant>) = (None, None);
+    let mut progress_at = Instant::now();
+    let mut copying = Copying::default();
+    let mut shown = String::new();
+    let mut alarm_at: Option<Instant> = None;
+    let mut shown_at: Option<Instant> = None;
     loop {
         let mut status = Value::Null;
         let pending = match site.state()? {
@@ -189,7 +192,8 @@ fn wait_for_point(site: &dyn Site, files: &AgentFiles, is_new: bool) -> Result<(
 
 /// The agent of another Milvus can have the address. An agent of an earlier release has no ID; it cannot be the new one.
 fn is_of_other_agent(status: &Value, is_new: bool) -> bool {
-    let (found, expected) = (&status["backup_id"], &status["expected_backup_id"]);
+    let found = &status["backup_id"];
+    let expected = &status["expected_backup_id"];
     expected.is_string() && found != expected && (found.is_string() || is_new)
 }
 
@@ -214,7 +218,8 @@ fn check_archive(site: &dyn Site, has_for_init: bool) -> Result<(bool, Output)> 
 
 /// What keeps this status from being that of a complete and current backup.
 fn find_pending(status: &Value) -> Option<String> {
-    let (protection, open) = (&status["protection"], status["objects_open"].as_u64().unwrap_or(0));
+    let protection = &status["protection"];
+    let open = status["objects_open"].as_u64().unwrap_or(0);
     let rows = &protection["row_log"];
     let has_rows = rows["gap"].is_null() && rows["until_ms"].is_number();
 
@@ -253,7 +258,8 @@ fn critical_states(status: &Value) -> impl Iterator<Item = &str> {
 
 fn drill(site: &dyn Site, is_brief: bool) -> Result<()> {
     let layout = site.layout();
-    let (config, identity) = (layout.config.display().to_string(), layout.secrets.join(IDENTITY).display().to_string());
+    let config = layout.config.display().to_string();
+    let identity = layout.secrets.join(IDENTITY).display().to_string();
     let mut args = vec!["backup", "drill", "--config", config.as_str(), "--identity", identity.as_str()];
     args.extend(is_brief.then_some(FOR_INIT));
     // its progress also keeps the connection of `exec` from being closed as idle

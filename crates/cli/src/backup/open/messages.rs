@@ -14,12 +14,15 @@ const LACKS_OBJECTS: &str =
     "WARNING: objects of this point in time are missing or unverified, so some collections may not load.";
 
 pub(super) fn opened(flags: &Open, opened: &Opened, at: &Addresses, access: &Access) {
-    let (state, (objects, bytes)) = (opened.state(), opened.archived_objects());
-    let (etcd, s3) =
-        (format!("http://{}", at.etcd), format!("http{}://{}", at.certificate.as_ref().map_or("", |_| "s"), at.s3));
+    let state = opened.state();
+    let (objects, bytes) = opened.archived_objects();
+    let etcd = format!("http://{}", at.etcd);
+    let s3 = format!("http{}://{}", at.certificate.as_ref().map_or("", |_| "s"), at.s3);
     // one that the user gave may be valid elsewhere, too
     let secret_key = Some(state.secret_key.as_str()).filter(|random| *random == access.secret_key);
-    let (revision, timeline, time) = (state.revision, state.timeline, state.at_ms.to_readable());
+    let revision = state.revision;
+    let timeline = state.timeline;
+    let time = state.at_ms.to_readable();
     let mut text = format!("Revision {revision} of timeline {timeline} ({time}) is open.\n\n  etcd      {etcd}\n");
     if let Some(root_path) = &state.root_path {
         text += &format!("  S3        {s3}, bucket {}, root path `{root_path}`\n", access.bucket);
@@ -113,7 +116,8 @@ pub(super) fn independent(flags: &Open, opened: &Opened) {
 
 /// `left`: for a promotion, the number and the size of the objects that only the archive has.
 pub(super) fn closed(flags: &Open, opened: &Opened, left: Option<(u64, u64)>) {
-    let (bucket, directory) = (opened.state().promoted_to.as_deref().unwrap_or_default(), opened.path().display());
+    let bucket = opened.state().promoted_to.as_deref().unwrap_or_default();
+    let directory = opened.path().display();
     let text = match left {
         Some((0, _)) if opened.state().lacks_objects => format!(
             "Stopped. {bucket} has all archived objects and all changes.\n{LACKS_OBJECTS}\n  Next: eyrie serve \

@@ -9,7 +9,8 @@ pub(super) const COMPLETE_IT: &str = "Complete the migration: adopt the members 
 
 /// The finding, if the members' metrics show both programs.
 pub(super) fn finding(seen: &Observations) -> Option<Finding> {
-    let (eyrie, etcd) = (members_with(seen, "eyrie_build_info"), members_with(seen, "etcd_server_go_version"));
+    let eyrie = members_with(seen, "eyrie_build_info");
+    let etcd = members_with(seen, "etcd_server_go_version");
     let serves =
         |side: &[&ObservedMember]| side.iter().any(|one| one.status.as_ref().is_ok_and(|status| status.leader != 0));
     let sees_other_store = seen.members.iter().any(|member| super::other_store::finding(member).is_some());
@@ -25,7 +26,8 @@ pub(super) fn finding(seen: &Observations) -> Option<Finding> {
     } else {
         (Severity::Critical, "No checked member accepts writes")
     };
-    let (adopted, remaining) = (names(seen, &eyrie), names(seen, &etcd));
+    let adopted = names(seen, &eyrie);
+    let remaining = names(seen, &etcd);
     let what = format!("A migration is not complete: Eyrie runs on {adopted}, and etcd on {remaining}. {state}");
     let mut then = format!(
         "Adopt {remaining} now, without waiting for a member to become ready: stop etcd, and start Eyrie with the same \

@@ -74,7 +74,8 @@ pub(super) async fn any(config: &Config, deadline: Deadline) -> Result<Channel, 
 async fn first(config: &Config, last_error: &mut Option<String>) -> Option<Channel> {
     let mut dials = JoinSet::new();
     for address in &config.endpoints {
-        let (address, config) = (address.clone(), config.clone());
+        let address = address.clone();
+        let config = config.clone();
         dials.spawn(async move { dial(&address, &config).await });
     }
     while let Some(dialled) = dials.join_next().await {
@@ -113,10 +114,12 @@ pub async fn dial(address: &Address, config: &Config) -> Result<Channel, Connect
             .keep_alive_while_idle(true);
     }
 
-    let (address, tls) = (address.clone(), secure.then(|| config.tls.clone()));
+    let address = address.clone();
+    let tls = secure.then(|| config.tls.clone());
     let limit = default_if_zero(config.dial_timeout);
     let connector = Connector::new(move || {
-        let (address, tls) = (address.clone(), tls.clone());
+        let address = address.clone();
+        let tls = tls.clone();
         async move {
             let stream = tokio::time::timeout(limit, stream(&address, tls))
                 .await

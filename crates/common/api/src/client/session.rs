@@ -25,7 +25,8 @@ impl Session {
         let request = LeaseGrantRequest { ttl: ttl_secs, id: 0 };
         let granted = client.call(None, Repeat::Write, request).await?;
         let (announce, ended) = watch::channel(false);
-        let (client, lease) = (client.clone(), granted.id);
+        let client = client.clone();
+        let lease = granted.id;
         tokio::spawn(async move {
             keep_alive(&client, lease, granted.ttl).await;
             let _ = announce.send(true);

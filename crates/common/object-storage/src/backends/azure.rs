@@ -29,7 +29,9 @@ const PROPERTIES: [&str; 4] = ["Last-Modified", "Etag", "Content-Length", "Conte
 /// # Errors
 /// If the text is not a complete listing.
 pub(crate) fn listing(text: &str) -> Result<String, StoreError> {
-    let (mut blobs, mut next, mut blob) = (String::new(), String::new(), Blob::default());
+    let mut blobs = String::new();
+    let mut next = String::new();
+    let mut blob = Blob::default();
     xml::read(text, "EnumerationResults", |element| match (element.parent, element.name) {
         ("Blob" | "BlobPrefix", "Name") if element.is_escaped => {
             blob.name = percent_decode_str(&element.text).decode_utf8_lossy().into_owned();

@@ -75,7 +75,8 @@ impl Remote {
 /// all that long, and the receiver gets the failure at which the caller must give up. A listing has a timeout instead.
 fn with_retries(once: &Operator, attempts: Attempts) -> (Operator, mpsc::Receiver<StoreError>) {
     let Attempts { retry, link, .. } = attempts;
-    let (failures, allowed) = (AtomicUsize::new(0), count_retries(&retry));
+    let failures = AtomicUsize::new(0);
+    let allowed = count_retries(&retry);
     let (give_up, gave_up) = mpsc::channel(1);
     let observe = move |event: RetryEvent<'_>| {
         let failure = fault(event.err);
@@ -102,8 +103,10 @@ fn retries(retry: &RetryConfig) -> RetryLayer {
 
 /// Converts `total-secs` to a number of attempts, because the library limits attempts, not time.
 fn count_retries(retry: &RetryConfig) -> usize {
-    let (mut backoff, limit) = (retry.backoff(), Duration::from_secs(retry.total_secs));
-    let (mut times, mut total) = (0, Duration::ZERO);
+    let mut backoff = retry.backoff();
+    let limit = Duration::from_secs(retry.total_secs);
+    let mut times = 0;
+    let mut total = Duration::ZERO;
     while total < limit && times < 1000 {
         total += backoff.next_pause();
         times += 1;

@@ -68,7 +68,8 @@ fn name_in(token: &str) -> Option<String> {
 
 /// Replaces the tokens in `text` with names. Returns `None` if it contains none.
 fn named(text: &str, escaped: &'static AsciiSet) -> Option<String> {
-    let (mut result, mut rest) = (String::new(), text);
+    let mut result = String::new();
+    let mut rest = text;
     while let Some((before, after)) = rest.split_once(TOKEN) {
         let (token, after) = after.split_once('.')?;
         result.push_str(before);
@@ -171,7 +172,8 @@ impl Cloud {
         let path = path.unwrap_or_else(|| parts.uri.path().to_owned());
         let query = changed.unwrap_or_else(|| query.to_owned());
         let query = if query.is_empty() { query } else { format!("?{query}") };
-        let (scheme, authority) = (parts.uri.scheme_str().unwrap_or("https"), parts.uri.authority());
+        let scheme = parts.uri.scheme_str().unwrap_or("https");
+        let authority = parts.uri.authority();
         let authority = authority.map(|authority| authority.as_str().to_owned()).unwrap_or_default();
         parts.uri = format!("{scheme}://{authority}{path}{query}").parse::<Uri>().map_err(invalid)?;
         if let Some(source) = source {

@@ -14,7 +14,8 @@ pub(crate) struct Counting<T> {
 
 impl<T: HttpTransport> HttpTransport for Counting<T> {
     async fn fetch(&self, request: Request<Buffer>) -> opendal::Result<Response<HttpBody>> {
-        let (class, sent_bytes) = (classify(&request), request.body().len());
+        let class = classify(&request);
+        let sent_bytes = request.body().len();
         let response = self.sender.fetch(request).await?;
         self.link.count_request(class, sent_bytes);
         // the bytes of objects are counted as they are read
@@ -27,7 +28,8 @@ impl<T: HttpTransport> HttpTransport for Counting<T> {
 }
 
 fn classify(request: &Request<Buffer>) -> traffic::Request {
-    let (method, uri) = (request.method(), request.uri());
+    let method = request.method();
+    let uri = request.uri();
     let is_listing = uri.path().ends_with("/o") && uri.path().contains("/storage/v1/b/")
         || uri.query().unwrap_or_default().split('&').any(|pair| pair == "comp=list");
     match method.as_str() {

@@ -25,7 +25,10 @@ pub(crate) struct Element<'a> {
 /// A transient one, if the document has another root or is incomplete.
 pub(crate) fn read(text: &str, root: &str, mut ended: impl FnMut(Element<'_>)) -> Result<(), StoreError> {
     let mut reader = Reader::from_str(text.trim_start_matches('\u{feff}'));
-    let (mut within, mut value, mut is_escaped, mut is_whole) = (Vec::<String>::new(), String::new(), false, false);
+    let mut within = Vec::<String>::new();
+    let mut value = String::new();
+    let mut is_escaped = false;
+    let mut is_whole = false;
     loop {
         let event = reader.read_event().map_err(|error| StoreError::transient(error.to_string()))?;
         let name = match event {

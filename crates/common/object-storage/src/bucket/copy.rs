@@ -130,7 +130,8 @@ impl Bucket {
         if self.shared.body.store() == crate::object_store::StoreId::Unique {
             return Ok(None);
         }
-        let (from_key, to_key) = (source.key(from, Action::Copy)?, self.key(to, Action::Copy)?);
+        let from_key = source.key(from, Action::Copy)?;
+        let to_key = self.key(to, Action::Copy)?;
         let same = source.shared.body.store() == self.shared.body.store() && from_key == to_key;
         let gone = || source.error(StoreError::missing(), Action::Copy, from);
         let stat = source.stat(from).await?.ok_or_else(gone)?;

@@ -37,7 +37,8 @@ impl ListingBounds {
 impl Bucket {
     /// Like [`Bucket::list`], but S3 is asked for the names after several bounds at once.
     pub fn list_ahead(&self, prefix: &str, bounds: &ListingBounds) -> BoxStream<'static, Result<Entry>> {
-        let (bucket, asked) = (self.clone(), prefix.to_owned());
+        let bucket = self.clone();
+        let asked = prefix.to_owned();
         let list_after = move |name: &str| {
             let body = bucket.shared.body.listing_after(&format!("{}{name}", bucket.prefix))?;
             Some(bucket.changed(|shared| shared.body = body).list(&asked))
@@ -142,7 +143,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn pages_are_requested_side_by_side() {
         for (count, round_trips) in [(5_000, 2), (50_000, 5)] {
-            let (names, began) = (invent_names(count), Instant::now());
+            let names = invent_names(count);
+            let began = Instant::now();
             assert!(list_joined(&names, count, find_next).await == names);
             assert_eq!(began.elapsed().as_secs(), round_trips, "{count} objects");
         }

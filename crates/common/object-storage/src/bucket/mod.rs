@@ -354,7 +354,8 @@ impl Bucket {
         let stream = async move {
             let body = bucket.shared.body.clone();
             let listing = bucket.attempts(Action::List, &asked, || body.list(&wanted)).await?;
-            let (silence, link) = (bucket.shared.attempts.timeout, bucket.shared.link);
+            let silence = bucket.shared.attempts.timeout;
+            let link = bucket.shared.link;
             let listing = futures::stream::try_unfold(listing, move |mut listing| async move {
                 let next = link.throttling.within(silence, async { listing.next().await.transpose() }).await?;
                 Ok::<_, StoreError>(next.map(|item| (item, listing)))
@@ -473,7 +474,8 @@ impl Bucket {
 /// Formats the address without secrets.
 impl fmt::Display for Bucket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (place, prefix) = (&self.shared.place, self.prefix.trim_end_matches('/'));
+        let place = &self.shared.place;
+        let prefix = self.prefix.trim_end_matches('/');
         match (prefix.is_empty(), place.ends_with('/') || place.ends_with(':')) {
             (true, _) => f.write_str(place),
             (false, true) => write!(f, "{place}{prefix}"),

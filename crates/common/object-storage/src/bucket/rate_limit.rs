@@ -81,7 +81,8 @@ impl RateLimiter {
 
     /// Returns the lane with this transfer as its last one.
     fn book(&self, lane: usize, bytes: usize) -> Lane {
-        let (now, cost) = (Instant::now(), Duration::from_secs_f64(bytes as f64 / self.bytes_per_sec as f64));
+        let now = Instant::now();
+        let cost = Duration::from_secs_f64(bytes as f64 / self.bytes_per_sec as f64);
         let mut lanes = self.lanes.lock();
         let mut has_competitor = false;
         for later in lanes.iter_mut().skip(lane + 1) {

@@ -76,7 +76,8 @@ pub(crate) struct Budget {
 
 impl Budget {
     pub(crate) fn new(config: RetryConfig) -> Self {
-        let (backoff, began) = (config.backoff(), Instant::now());
+        let backoff = config.backoff();
+        let began = Instant::now();
         Self { config, backoff, throttling: None, began, excused: Duration::ZERO, failed: 0, counted: 0 }
     }
 
@@ -202,7 +203,8 @@ mod tests {
         let began = Instant::now();
         while budget.again(busy(0)).await.is_ok() {}
         assert!(began.elapsed() > Duration::from_secs(90), "a minute of throttling is outlived: {:?}", began.elapsed());
-        let (mut budget, began) = (Budget::new(RetryConfig::default()), Instant::now());
+        let mut budget = Budget::new(RetryConfig::default());
+        let began = Instant::now();
         budget.again(busy(30)).await.unwrap();
         assert!(began.elapsed() >= Duration::from_secs(30));
         assert!(Budget::new(RetryConfig::NONE).again(busy(0)).await.is_err());

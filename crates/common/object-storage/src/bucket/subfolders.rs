@@ -156,7 +156,8 @@ impl ObjectStore for Subfolders {
             }
             let real_prefix = format!("{subfolder}{prefix}");
             let below = self.inner.list(&real_prefix).await?;
-            let (places, subfolder) = (self.places.clone(), subfolder.clone());
+            let places = self.places.clone();
+            let subfolder = subfolder.clone();
             all = all.chain(below.try_filter_map(move |listed| ready(Ok(places.rename(&subfolder, listed))))).boxed();
         }
         Ok(all)

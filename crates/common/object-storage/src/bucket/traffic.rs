@@ -138,7 +138,8 @@ mod tests {
     async fn a_bucket_that_is_opened_twice_has_one_limit_and_one_count() {
         let url = BucketUrl::parse("memory:opened-twice").unwrap();
         let config = BucketConfig { bytes_per_sec: Some(1_000), ..BucketConfig::new(url) };
-        let (one, other) = (Bucket::open(&config).unwrap(), Bucket::open(&config).unwrap());
+        let one = Bucket::open(&config).unwrap();
+        let other = Bucket::open(&config).unwrap();
         let began = tokio::time::Instant::now();
         tokio::try_join!(one.put("a", vec![0; 5_000]), other.put("b", vec![0; 5_000])).unwrap();
         assert_eq!(began.elapsed().as_secs(), 10);

@@ -340,7 +340,8 @@ impl<'a> StreamWriter<'a> {
         let part_len = part_len(bucket.shared.body.part_len(), length);
         let expected = if let Length::Exact(len) = length { Some(len) } else { None };
         let small_len = expected.and_then(|len| usize::try_from(len).ok()).filter(|len| *len <= BUFFER_BYTES);
-        let (buffers, gathered) = (PartBuffers::join(), Vec::with_capacity(small_len.unwrap_or(0)));
+        let buffers = PartBuffers::join();
+        let gathered = Vec::with_capacity(small_len.unwrap_or(0));
         Self { bucket, shown, key, expected, part_len, buffers, gathered, parts: None, hash, len: 0 }
     }
 
@@ -384,7 +385,8 @@ impl<'a> StreamWriter<'a> {
         self.bucket.pay(part.len()).await;
         let sent = async {
             if self.parts.is_none() {
-                let (body, key) = (&self.bucket.shared.body, &self.key);
+                let body = &self.bucket.shared.body;
+                let key = &self.key;
                 self.parts = Some(self.bucket.shared.attempts.run(|| body.write(key)).await?);
             }
             match &mut self.parts {

@@ -155,7 +155,8 @@ async fn respond(State(services): State<Arc<Mutex<Services>>>, request: Request)
     let (parts, body) = request.into_parts();
     let body = axum::body::to_bytes(body, 1 << 20).await.unwrap();
     let header = |name: &str| parts.headers.get(name).map_or("", |value| value.to_str().unwrap());
-    let (path, query) = (parts.uri.path(), parts.uri.query().unwrap_or_default());
+    let path = parts.uri.path();
+    let query = parts.uri.query().unwrap_or_default();
     let fail = |status: u16| (StatusCode::from_u16(status).unwrap(), REFUSAL).into_response();
     let mut services = services.lock();
 

@@ -79,7 +79,8 @@ async fn unlock<E: Send + 'static>(
     mut stored: StoredReader<E>,
     keys: &Identities,
 ) -> Result<(StoredReader<E>, LessSafeKey)> {
-    let (given, copy) = (keys.len(), keys.clone());
+    let given = keys.len();
+    let copy = keys.clone();
     let attempt = tokio::task::spawn_blocking(move || {
         let header = payload::read_header(&mut stored).map_err(|error| of_age(&error.into(), given))?;
         let key = payload::unlock(&header, &copy).map_err(|error| of_age(&error, given));

@@ -131,7 +131,8 @@ impl<R: BufRead> Payload<R> {
         let start = bytes.len();
         // A chunk is the last one if no byte follows it.
         let is_last = loop {
-            let (available, wanted) = (self.stored.fill_buf()?, start + CHUNK_LEN - bytes.len());
+            let available = self.stored.fill_buf()?;
+            let wanted = start + CHUNK_LEN - bytes.len();
             let len = available.len().min(wanted);
             if len == 0 {
                 break available.is_empty();
@@ -190,7 +191,8 @@ pub(super) fn nonce(number: u64, is_last: bool) -> Nonce {
 
 /// Reads everything before the first chunk: the header's lines, of which the last begins with `---`, and the salt.
 pub(super) fn read_header(stored: impl BufRead) -> io::Result<Vec<u8>> {
-    let (mut stored, mut header) = (stored.take(SEAL_HEADER_BYTES_MAX), Vec::new());
+    let mut stored = stored.take(SEAL_HEADER_BYTES_MAX);
+    let mut header = Vec::new();
     let mut line = 0;
     while stored.read_until(b'\n', &mut header)? > 0 && !header[line..].starts_with(b"---") {
         line = header.len();
@@ -253,7 +255,8 @@ mod tests {
         for len in [0, 1, FULL - 1, FULL, FULL + 1, 2 * FULL, 5 * FULL + 7] {
             let plain: Vec<u8> = (0..len).map(|at| (at % 251) as u8).collect();
             for step in [1_000, FULL, 3 * FULL + 1] {
-                let (mut chunks, mut file) = (Chunks::begin(&to).unwrap(), Vec::new());
+                let mut chunks = Chunks::begin(&to).unwrap();
+                let mut file = Vec::new();
                 for piece in plain.chunks(step) {
                     chunks.push(piece);
                     file.extend(chunks.take(Vec::new()));
@@ -284,7 +287,8 @@ mod tests {
         let identity = age::x25519::Identity::generate();
         let keys = Identities::parse(identity.to_string().expose_secret()).unwrap();
         let empty = age::encrypt(&identity.to_public(), b"").unwrap();
-        let (header, key) = (read_header(&empty[..]).unwrap(), Payload::open(&empty[..], &keys).unwrap().key);
+        let header = read_header(&empty[..]).unwrap();
+        let key = Payload::open(&empty[..], &keys).unwrap().key;
         // number, whether it is marked as the last, length
         let cases: [(&[(u8, bool, usize)], bool); 13] = [
             (&[(0, true, 0)], true),

@@ -76,7 +76,8 @@ impl ChunkKey {
             return Err(damaged("the file is truncated"));
         }
 
-        let (chunk_len, mut len) = ((PLAIN_LEN + TAG_LEN) as usize, 0);
+        let chunk_len = (PLAIN_LEN + TAG_LEN) as usize;
+        let mut len = 0;
         for (start, number) in (0..stored.len()).step_by(chunk_len).zip(plain.start / PLAIN_LEN..) {
             let nonce = nonce(number, number + 1 == chunks(self.layout.plain_len));
 

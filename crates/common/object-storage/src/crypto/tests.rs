@@ -35,7 +35,8 @@ fn pieces(bytes: &[u8], len: usize) -> impl futures::Stream<Item = Result<Bytes>
 
 async fn sealed(plain: &[u8], to: &Recipients, compress: Compress) -> (Encoding, Vec<u8>) {
     let sealed = seal(pieces(plain, 70_001), to, compress, Some(Hash::Sha256)).await.unwrap();
-    let (wrap, digest) = (sealed.encoding, sealed.content());
+    let wrap = sealed.encoding;
+    let digest = sealed.content();
     assert_eq!(digest(), None);
     let stored: Vec<Bytes> = sealed.bytes.try_collect().await.unwrap();
     let Written { len, hash: sha256, .. } = digest().unwrap();
@@ -82,7 +83,9 @@ async fn every_length_round_trips_in_every_encoding() {
 
 #[tokio::test]
 async fn each_recipient_opens_and_nobody_else() {
-    let (ops, escrow, stranger) = (key(), key(), key());
+    let ops = key();
+    let escrow = key();
+    let stranger = key();
     let texts = [ops.public.texts(), escrow.public.texts()].concat();
     let both = Recipients::parse(texts.iter().map(String::as_str)).unwrap();
     let (wrap, stored) = sealed(b"secret", &both, Compress::Never).await;
@@ -99,12 +102,16 @@ async fn each_recipient_opens_and_nobody_else() {
 
 #[tokio::test]
 async fn rings_are_read_once_when_no_key_matches_and_open_each_other() {
-    let (first, second, third, stranger) = (key(), key(), key(), key());
+    let first = key();
+    let second = key();
+    let third = key();
+    let stranger = key();
     let ring = |old: &Key, new: &Key| ring_file(&old.private.seal_ring(&old.public.texts(), &new.public).unwrap());
     let rings = vec![ring(&first, &second).unwrap(), Bytes::from("damaged"), ring(&second, &third).unwrap()];
     let loads = Arc::new(AtomicU32::new(0));
     let with_rings = |key: &Key| {
-        let (rings, loads) = (rings.clone(), loads.clone());
+        let rings = rings.clone();
+        let loads = loads.clone();
         key.private.with_rings(move || {
             loads.fetch_add(1, Relaxed);
             futures::future::ok(rings.clone()).boxed()

@@ -90,7 +90,8 @@ impl<E: From<Error> + Send + 'static> State<E> {
     /// Returns the next bytes to store.
     async fn step(mut self) -> Result<Option<(Bytes, Self)>, E> {
         while let Some(mut encoder) = self.encoder.take() {
-            let (mut block, mut len) = (Vec::new(), 0);
+            let mut block = Vec::new();
+            let mut len = 0;
             while len < SEAL_BLOCK_BYTES
                 && let Some(piece) = self.plain.next().await.transpose()?
             {

@@ -218,7 +218,8 @@ impl Run<'_> {
 
     /// Compares the contents of an object on both sides.
     async fn compare_one(&self, entry: Entry) -> Result<Option<CopyStep>> {
-        let (len, key) = (entry.stat.len, &entry.key);
+        let len = entry.stat.len;
+        let key = &entry.key;
         let why = match futures::try_join!(self.source.hash(key, Hash::Sha256), self.target.hash(key, Hash::Sha256)) {
             Ok((ours, theirs)) if ours == theirs => return Ok(None),
             Ok(_) => SkipReason::Content,

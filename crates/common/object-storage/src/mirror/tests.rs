@@ -62,7 +62,8 @@ async fn a_second_run_moves_only_what_changed() {
 
 #[tokio::test]
 async fn a_dry_run_changes_nothing() {
-    let (source, target) = (filled(5).await, hasty());
+    let source = filled(5).await;
+    let target = hasty();
     target.put("extra", "x").await.unwrap();
     let options = Options { dry_run: true, remove: true, ..Options::default() };
     let (plan, report) = run(&source, &target, &options).await;
@@ -72,7 +73,8 @@ async fn a_dry_run_changes_nothing() {
 
 #[tokio::test]
 async fn removing_waits_for_all_copies_and_refuses_an_empty_source() {
-    let (source, target) = (filled(5).await, hasty());
+    let source = filled(5).await;
+    let target = hasty();
     target.put("extra", "x").await.unwrap();
     let (_, kept) = run(&source, &target, &Options::default()).await;
     assert_eq!((kept.extra, kept.removed), (1, 0));
@@ -100,7 +102,8 @@ async fn removing_waits_for_all_copies_and_refuses_an_empty_source() {
 
 #[tokio::test]
 async fn equal_lengths_are_found_out_by_content() {
-    let (source, target) = (filled(20).await, hasty());
+    let source = filled(20).await;
+    let target = hasty();
     run(&source, &target, &Options::default()).await;
     target.put("dir3/object003", "c0ntent 3".repeat(4)).await.unwrap();
     assert!(run(&source, &target, &Options::default()).await.0.is_empty(), "by length and time it looks the same");
@@ -145,7 +148,8 @@ async fn killed_at_every_call_the_next_run_does_the_rest() {
 async fn trouble_on_both_sides_ends_equal() {
     for seed in 1..=10 {
         let source = filled(30).await;
-        let (target_inner, source_inner) = (hasty(), source.clone());
+        let target_inner = hasty();
+        let source_inner = source.clone();
         let (source, from) = FaultInjector::over(&source);
         let (target, to) = FaultInjector::over(&target_inner);
         from.by_chance(seed, 200);
@@ -278,7 +282,8 @@ async fn an_emptied_source_with_markers_of_folders_removes_nothing() {
 
 #[tokio::test]
 async fn a_listing_that_breaks_off_removes_nothing() {
-    let (source, target) = (filled(9).await, filled(9).await);
+    let source = filled(9).await;
+    let target = filled(9).await;
     target.put("extra", "x").await.unwrap();
     let options = Options { remove: true, ..Options::default() };
     let (broken, faults) = FaultInjector::over(&source);

@@ -81,7 +81,8 @@ async fn a_bucket_with_versions_is_read_as_it_was() {
     bucket.delete("ü +%").await.unwrap();
     bucket.put("gone", "ransom").await.unwrap();
 
-    let (unlisted, listed) = (Bucket::open(&earlier).unwrap(), Bucket::open(&earlier).unwrap());
+    let unlisted = Bucket::open(&earlier).unwrap();
+    let listed = Bucket::open(&earlier).unwrap();
     let names: Vec<String> = listed.list("").map_ok(|entry| entry.key).try_collect().await.unwrap();
     assert_eq!(names, ["a", "ab", "ü +%"]);
     for bucket in [unlisted, listed] {
@@ -112,7 +113,8 @@ impl Foreign {
     }
 
     async fn conform(&self) {
-        let (one, other) = (self.bucket("some/prefix"), self.bucket("other"));
+        let one = self.bucket("some/prefix");
+        let other = self.bucket("other");
         conformance::run(&one).await;
         one.put("ü +%.bin", "content").await.unwrap();
         other.copy_from(&one, "ü +%.bin", "copied/ü +%.bin", CopyCheck::Hash).await.unwrap();

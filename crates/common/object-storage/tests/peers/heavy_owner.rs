@@ -28,7 +28,8 @@ fn a_tree_is_given_away_without_the_targets_of_its_links() {
 #[test]
 fn a_link_of_a_user_does_not_get_that_user_a_folder_of_root() {
     let dir = tempfile::tempdir().unwrap();
-    let (link, outside) = (dir.path().join("link"), dir.path().join("outside"));
+    let link = dir.path().join("link");
+    let outside = dir.path().join("outside");
     DirBuilder::new().mode(0o700).create(&outside).unwrap();
     std::os::unix::fs::symlink(&outside, &link).unwrap();
     std::os::unix::fs::lchown(&link, Some(MILVUS.uid), None).expect("this test needs root");

@@ -66,7 +66,8 @@ async fn s3_is_a_bucket() {
 }
 
 async fn copies_between_buckets_are_the_stores_work(moto: &Moto) {
-    let (one, two) = (moto.bucket("s3://one/from"), moto.bucket("s3://two/to"));
+    let one = moto.bucket("s3://one/from");
+    let two = moto.bucket("s3://two/to");
     one.put("a/ü +%.bin", "content").await.unwrap();
     let copied = two.copy_from(&one, "a/ü +%.bin", "b/ü +%.bin", CopyCheck::Hash).await.unwrap();
     assert!(copied.server_side && copied.len == 7);
@@ -94,7 +95,8 @@ async fn a_batch_deletes_exactly_its_names(moto: &Moto) {
 }
 
 async fn a_copy_in_parts_is_whole(moto: &Moto) {
-    let (one, two) = (moto.bucket("s3://one"), moto.bucket("s3://two"));
+    let one = moto.bucket("s3://one");
+    let two = moto.bucket("s3://two");
     let body: Vec<u8> = (0..12 << 20).map(|n: u32| (n / 3 % 251) as u8).collect();
     one.put("large", body.clone()).await.unwrap();
     let copying = open_s3_with_small_parts(&moto.config("s3://two"), "two");

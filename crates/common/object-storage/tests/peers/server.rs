@@ -58,7 +58,8 @@ impl Drop for Server {
 /// Mirrors a folder to an empty bucket and back: all objects arrive, and none is copied twice.
 pub(crate) async fn a_folder_goes_there_and_back(dir: &Path, there: &Bucket) {
     let place = |name: &str| Bucket::at(dir.join(name).to_str().unwrap()).unwrap();
-    let (source, back) = (place("source"), place("back"));
+    let source = place("source");
+    let back = place("back");
     for n in 0..40 {
         source.put(&format!("d{}/o{n}", n % 3), format!("{n} ").repeat(n * 100)).await.unwrap();
     }

@@ -163,7 +163,8 @@ pub fn newer_milvus_python() -> Result<PathBuf> {
 /// The program built from `tests/woodpecker-peer` on this release of Woodpecker's Go module.
 pub fn woodpecker(release: &str) -> Result<PathBuf> {
     let name = format!("woodpecker-{release}");
-    let (_lock, program) = (lock(Tier::All, &name)?, peers_dir()?.join(&name));
+    let _lock = lock(Tier::All, &name)?;
+    let program = peers_dir()?.join(&name);
     let mut build = Command::new("go");
     build.current_dir(tests_dir().join("woodpecker-peer")).env("GOTOOLCHAIN", "auto");
     build.args(["build", "-buildvcs=false", UNOPTIMIZED_GO, &format!("-modfile={release}.mod")]);
@@ -272,7 +273,8 @@ pub fn rust_client() -> Result<PathBuf> {
 
 /// The program built from `tests/s3-client` on Debian's package of minio-go, the S3 client of Milvus.
 pub fn s3_client() -> Result<PathBuf> {
-    let (_lock, program) = (lock(Tier::All, "s3-client")?, peers_dir()?.join("s3-client"));
+    let _lock = lock(Tier::All, "s3-client")?;
+    let program = peers_dir()?.join("s3-client");
     let mut build = Command::new("go");
     build.args(["build", "-o"]).arg(&program).arg(tests_dir().join("s3-client/main.go"));
     build.env("GO111MODULE", "off").env("GOPATH", "/usr/share/gocode").env("GOCACHE", peers_dir()?.join("go"));

@@ -166,7 +166,9 @@ impl<'de> Visitor<'de> for Source<'_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Node, A::Error> {
         let Shape::Map(shapes) = self.0 else { return Err(A::Error::custom("no map was expected")) };
-        let (mut entries, mut merged, mut known) = (Vec::with_capacity(shapes.len()), Vec::new(), BTreeSet::new());
+        let mut entries = Vec::with_capacity(shapes.len());
+        let mut merged = Vec::new();
+        let mut known = BTreeSet::new();
         for shape in shapes {
             let Some(key) = map.next_key_seed(NewKey(&known))? else { break };
             let value = map.next_value_seed(Source(shape))?;

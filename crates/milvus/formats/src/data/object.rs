@@ -363,7 +363,9 @@ impl fmt::Display for StatsBuild {
 /// The segment of a manifest path: `…/<collection>/<partition>/<segment>/_metadata/manifest-1.avro`.
 fn segment_of_manifest(path: &str) -> Option<SegmentPath> {
     let mut ids = path.rsplit('/').skip(2).map(crate::ids::canonical_number);
-    let (segment, partition, collection) = (ids.next()??, ids.next()??, ids.next()??);
+    let segment = ids.next()??;
+    let partition = ids.next()??;
+    let collection = ids.next()??;
     Some(SegmentPath::new(collection, partition, segment))
 }
 

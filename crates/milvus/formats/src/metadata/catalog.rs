@@ -156,7 +156,8 @@ impl Catalog {
         let mut catalog = Catalog::default();
         let mut imports = ImportKeys::default();
         for (raw, value) in pairs {
-            let (raw, value) = (raw.as_ref(), value.as_ref());
+            let raw = raw.as_ref();
+            let value = value.as_ref();
             let key = match Key::parse(roots, raw) {
                 Ok(key) => key,
                 Err(unknown) if roots.claim(raw).is_some() => {

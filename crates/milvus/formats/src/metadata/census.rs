@@ -188,7 +188,8 @@ impl Census {
     /// since the binlogs of a compaction are put at once.
     pub fn doubled_by(&self, key: &[u8], value: &[u8], is_new_key: bool) -> Option<DoubledSegment> {
         let (prefix, CensusKey::FirstBinlogs(collection, segment)) = classify(key)? else { return None };
-        let (instance, ids) = (self.instances.get(prefix)?, (collection, segment));
+        let instance = self.instances.get(prefix)?;
+        let ids = (collection, segment);
         let binlog = find_repeated_binlog(value).filter(|_| !instance.repeated_binlogs.contains_key(&ids))?;
         let is_appended = !is_new_key && !instance.importing_segments.contains(&ids);
         (is_appended || instance.open_segments.contains_key(&ids)).then_some(DoubledSegment {

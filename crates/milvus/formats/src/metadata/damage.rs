@@ -135,7 +135,9 @@ impl Instance {
             }
             _ => false,
         };
-        let (path, class, expected_bytes) = (object.path.clone(), object.class, object.size);
+        let path = object.path.clone();
+        let class = object.class;
+        let expected_bytes = object.size;
         DamagedFile {
             path,
             class,
@@ -228,7 +230,8 @@ impl DamagedCollection {
     }
 
     fn describe_copies(&self) -> String {
-        let (count, archived) = (self.files().count(), self.files().filter(|file| file.archived == Some(true)).count());
+        let count = self.files().count();
+        let archived = self.files().filter(|file| file.archived == Some(true)).count();
         let them = if count == 1 { "it" } else { "them" };
         match archived {
             _ if self.files().all(|file| file.archived.is_none()) => String::new(),
@@ -256,7 +259,8 @@ impl fmt::Display for DamagedCollection {
             missing if missing == count => "missing",
             _ => "missing or damaged",
         };
-        let (segments, copies) = (self.describe_segments(), self.describe_copies());
+        let segments = self.describe_segments();
+        let copies = self.describe_copies();
         write!(f, "{} {effect}: {count} {files}{segments} {are} {fault}{copies}", self.name)
     }
 }

@@ -219,7 +219,10 @@ fn needs(catalog: &Catalog) -> Vec<String> {
 impl CollectionDescription {
     fn of(id: CollectionId, catalog: &Catalog) -> CollectionDescription {
         let collection = &catalog.collections[&id];
-        let (mut counts, mut rows, mut deletes, mut log_bytes) = (SegmentCounts::default(), 0, 0, 0);
+        let mut counts = SegmentCounts::default();
+        let mut rows = 0;
+        let mut deletes = 0;
+        let mut log_bytes = 0;
         for (_, segment) in catalog.segments.of(id) {
             counts.dropped += u64::from(segment.state == SegmentState::Dropped);
             if segment.is_live() {

@@ -98,7 +98,8 @@ pub fn check<B: AsRef<[u8]>>(
     let mut found: Option<(String, Feature)> = None;
     let mut count = 0;
     for (raw, value) in pairs {
-        let (raw, value) = (raw.as_ref(), value.as_ref());
+        let raw = raw.as_ref();
+        let value = value.as_ref();
         let Ok(key) = Key::parse(&layout.roots, raw) else { continue };
         let unreadable = features(&key, value).into_iter().find(|feature| feature.since().is_none_or(|r| r > release));
         if let Some(feature) = unreadable {

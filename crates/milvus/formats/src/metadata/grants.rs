@@ -177,7 +177,8 @@ mod tests {
         let endangered = both.list_endangered(&make_grants(&["PrivilegeQuery"])).remove(0);
         assert_eq!(endangered.grants, [Grant { role: "shop".into(), privilege: "Query".into() }].into());
 
-        let (forgotten, none) = (make_names(&[(2, true)]), StoredGrants::default());
+        let forgotten = make_names(&[(2, true)]);
+        let none = StoredGrants::default();
         assert!(endangered.are_swept(&forgotten, &none));
         assert!(!endangered.are_swept(&forgotten, &make_grants(&[])), "a user has revoked the grant");
         assert!(!endangered.are_swept(&both, &none), "a user has dropped the role");

@@ -90,7 +90,8 @@ impl Layout {
         pairs.clone().for_each(|(key, _)| finder.see(key.as_ref()));
         let mut layouts: Vec<Layout> = finder.roots().into_iter().map(Layout::empty).collect();
         for (key, value) in pairs {
-            let (key, value) = (key.as_ref(), value.as_ref());
+            let key = key.as_ref();
+            let value = value.as_ref();
             // The longest matching root owns the key: one deployment's root may be below another's.
             let owner = layouts
                 .iter_mut()
@@ -297,7 +298,8 @@ fn root_and_meta(prefix: &str) -> (&str, &str) {
 
 /// Splits a key before a folder: the prefix, and the folder with the rest.
 fn at_folder<'k>(key: &'k str, folder: &str) -> Option<(&'k str, &'k str)> {
-    let (bytes, folder) = (key.as_bytes(), folder.as_bytes());
+    let bytes = key.as_bytes();
+    let folder = folder.as_bytes();
     let is_here = |at: usize| {
         bytes[at] == b'/' && bytes[at + 1..].strip_prefix(folder).is_some_and(|rest| rest.first() == Some(&b'/'))
     };

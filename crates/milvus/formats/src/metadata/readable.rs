@@ -60,7 +60,8 @@ fn is_json(text: &str) -> bool {
 }
 
 fn of_milvus(key: &[u8], value: &[u8]) -> Option<String> {
-    let (key, roots) = (std::str::from_utf8(key).ok()?, Roots::new(""));
+    let key = std::str::from_utf8(key).ok()?;
+    let roots = Roots::new("");
     let mut below = key.match_indices('/').map(|(at, _)| format!("{}{}", roots.meta, &key[at..]));
     let key = below.find_map(|key| Key::parse(&roots, key.as_bytes()).ok())?;
     let value = Value::decode(&key, value).ok().filter(|value| *value != Value::Opaque)?;

@@ -203,7 +203,8 @@ mod tests {
 
     #[test]
     fn the_milvus_with_the_longer_root_has_the_larger_claim() {
-        let (outer, inner) = (Roots::new("a"), Roots::new("a/b"));
+        let outer = Roots::new("a");
+        let inner = Roots::new("a/b");
         assert_eq!((outer.claim(b"a/b/meta/x"), inner.claim(b"a/b/meta/x")), (None, Some(3)));
         assert_eq!((outer.claim(b"a/meta/x"), inner.claim(b"a/meta/x")), (Some(1), None));
         assert_eq!((outer.claim(b"another/meta/x"), outer.claim(b"\xff")), (None, None));

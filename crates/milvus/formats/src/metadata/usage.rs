@@ -76,7 +76,9 @@ struct Reference {
 impl UsageCounter {
     /// Prepares to count the bucket of these instances.
     pub fn new(instances: &[Instance], objects_at: &ObjectRoot) -> UsageCounter {
-        let (mut referenced, mut names, mut partitions) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let mut referenced = BTreeMap::new();
+        let mut names = BTreeMap::new();
+        let mut partitions = BTreeMap::new();
         for instance in instances {
             for object in instance.references.iter() {
                 let is_in_use = instance.needs(&object) || object.need == LossImpact::Rebuilt;

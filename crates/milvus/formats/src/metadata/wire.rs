@@ -35,7 +35,8 @@ pub(crate) fn edit_bytes(
     if path.len() > WIRE_DEPTH_MAX {
         return Err(Error::new(ErrorKind::Protobuf, "nested too deeply"));
     }
-    let (mut out, mut changed) = (Vec::with_capacity(message.len()), false);
+    let mut out = Vec::with_capacity(message.len());
+    let mut changed = false;
     for field in fields(message) {
         let field = field?;
         let new = match field.content {

@@ -71,7 +71,8 @@ pub async fn check(settings: &Settings) -> Result<CheckReport> {
 
 /// Copies an object within the backup storage; returns whether the copy was server-side.
 async fn copied(backup: &Bucket) -> Result<bool> {
-    let (word, other) = (format!("check-{}", ids::random_hex(6)), format!("check-{}-copy", ids::random_hex(6)));
+    let word = format!("check-{}", ids::random_hex(6));
+    let other = format!("check-{}-copy", ids::random_hex(6));
     backup.put(&word, WORDS).await?;
     let copied = backup.copy_from(backup, &word, &other, CopyCheck::Length).await;
     let read = backup.read(&other).await;

@@ -99,7 +99,8 @@ fn between(from: &Settings, to: &Settings) -> Settings {
 /// The errors of [`run`] that can be detected in advance.
 #[boxed]
 pub async fn plan(from: &Settings, to: &Settings, options: &Options) -> Result<MovePlan> {
-    let (source, target) = (Clients::open(&between(from, to)).await?, Clients::open(to).await?);
+    let source = Clients::open(&between(from, to)).await?;
+    let target = Clients::open(to).await?;
     let name = options.name.clone().unwrap_or_else(|| name_of(&source.milvus, &target.milvus, options));
     let planned = create::plan(&source.milvus, &options.create).await?;
     let targets = |name: &CollectionName| options.restore.renames.apply(name);
@@ -122,7 +123,8 @@ pub async fn plan(from: &Settings, to: &Settings, options: &Options) -> Result<M
 #[boxed(?Send)]
 pub async fn run(from: &Settings, to: &Settings, options: &Options, reporter: &Reporter) -> Result<Moved> {
     let across = between(from, to);
-    let (source, target) = (Clients::open(&across).await?, Clients::open(to).await?);
+    let source = Clients::open(&across).await?;
+    let target = Clients::open(to).await?;
     let name = options.name.clone().unwrap_or_else(|| name_of(&source.milvus, &target.milvus, options));
     if let Some(moved) = deleted_the_rest(&target, &name, reporter).await? {
         return Ok(moved);
@@ -193,7 +195,8 @@ async fn deleted_the_rest(target: &Clients, name: &BackupName, reporter: &Report
     ));
     target.store.remove(name, reporter).await?;
     let restored = Restored { done, ..Restored::default() };
-    let (compared, missing) = (Vec::new(), Vec::new());
+    let compared = Vec::new();
+    let missing = Vec::new();
     Ok(Some(Moved { name: name.clone(), created: None, restored, compared, missing, kept: false }))
 }
 

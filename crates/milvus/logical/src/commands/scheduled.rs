@@ -242,7 +242,8 @@ mod tests {
 
     fn one(day: u64, change: impl FnOnce(&mut Known)) -> Known {
         let name = BackupName::parse(&format!("regular_2026{day:04}_000000")).unwrap();
-        let (counts, own) = (true, true);
+        let counts = true;
+        let own = true;
         let mut one = Known { name, made_ms: day * DAY, counts, partial: false, holders: BTreeSet::new(), own };
         change(&mut one);
         one
@@ -263,7 +264,8 @@ mod tests {
         let mut strange = all.clone();
         strange[0].own = false;
         strange[1].counts = false;
-        let (third, fourth) = (strange[2].name.clone(), strange[3].name.clone());
+        let third = strange[2].name.clone();
+        let fourth = strange[3].name.clone();
         strange[9].holders.insert(fourth);
         strange[3].holders.insert(third);
         assert_eq!(days(&strange, 1, 1, 1000), [9, 8, 7, 6, 5], "what others hold is needed");

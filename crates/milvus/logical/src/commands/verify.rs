@@ -114,7 +114,8 @@ async fn named_objects(
     manifest: Option<&Manifest>,
     reporter: &Reporter,
 ) -> Result<(BTreeMap<String, u64>, Vec<String>)> {
-    let (mut named, mut exported) = (BTreeMap::new(), Vec::new());
+    let mut named = BTreeMap::new();
+    let mut exported = Vec::new();
     match (info, manifest) {
         (Some(info), _) => {
             for collection in &info.collection_backups {

@@ -138,7 +138,8 @@ impl StorageSettings {
     /// Whether both locations are in the same bucket, or both local directories that Milvus sees, so that Milvus can
     /// read backups in place.
     pub fn is_one_with(&self, other: &StorageSettings) -> bool {
-        let (a, b) = (&self.config, &other.config);
+        let a = &self.config;
+        let b = &other.config;
         match (&a.url, &b.url) {
             (BucketUrl::File(a), BucketUrl::File(b)) => {
                 self.path_in_milvus(a).is_some() && other.path_in_milvus(b).is_some()

@@ -94,7 +94,8 @@ impl Exported {
     /// Compares the number of objects with the number that Milvus reported, which may or may not include metadata
     /// files.
     fn counted(&mut self, export: &SnapshotBackup) {
-        let (files, bytes) = (self.objects.len() as u64, self.objects.values().map(|object| object.len).sum::<u64>());
+        let files = self.objects.len() as u64;
+        let bytes = self.objects.values().map(|object| object.len).sum::<u64>();
         let least = |number: i64| u64::try_from(number).unwrap_or_default();
         if files < least(export.total_files) {
             self.faults.push(format!("{} has {files} objects, but Milvus wrote {}", self.root, export.total_files));

@@ -132,13 +132,15 @@ impl Journal {
         }
         let aliases = if known.contains(&word) { read_record(&bucket, ALIASES).await? } else { None };
         let aliases = Mutex::new(aliases.unwrap_or_default());
-        let (head, segments) = (Mutex::new(head), Mutex::new(segments));
+        let head = Mutex::new(head);
+        let segments = Mutex::new(segments);
         Ok(Journal { bucket, head, segments, aliases, silent: AtomicBool::new(false) })
     }
 
     /// A journal that is not stored, for rows that are not part of a backup.
     pub(crate) fn of_nothing(bucket: &Bucket) -> Journal {
-        let (head, segments) = (Mutex::default(), Mutex::default());
+        let head = Mutex::default();
+        let segments = Mutex::default();
         Journal { bucket: bucket.clone(), head, segments, aliases: Mutex::default(), silent: AtomicBool::new(true) }
     }
 

@@ -215,7 +215,9 @@ impl LockRecord {
 
 fn host_and_pid(writer: &str) -> Option<(&str, u32)> {
     let mut parts = writer.split(':');
-    let (host, pid, _) = (parts.next()?, parts.next()?, parts.next()?);
+    let host = parts.next()?;
+    let pid = parts.next()?;
+    let _ = parts.next()?;
     Some((host, pid.parse().ok()?))
 }
 

@@ -340,7 +340,8 @@ impl Store {
         }
         let entries: Vec<_> = self.bucket.list_with_desktop_files(&name.folder()).try_collect().await?;
         let mut keys: Vec<String> = entries.into_iter().map(|entry| entry.key).collect();
-        let (marker, meta) = (name.meta(BACKUP), name.meta(""));
+        let marker = name.meta(BACKUP);
+        let meta = name.meta("");
         // An interrupted deletion must leave an incomplete backup: delete marker, metadata, binlogs and then the
         // manifest.
         keys.sort_by_key(|key| {

@@ -42,7 +42,8 @@ pub(super) async fn begin(app: Arc<App>, request: RestoreSecondary) -> Result<Va
     // Report errors that can be detected in advance in the response, not in the task.
     let clients = Clients::open(&app.settings).await?;
     secondary::plan(&clients, &app.settings, &name, &options).await?;
-    let (settings, shown) = (app.settings.clone(), name.clone());
+    let settings = app.settings.clone();
+    let shown = name.clone();
     let run = async move |reporter: Reporter| {
         let clients = Clients::open(&settings).await?;
         let never = Box::pin(std::future::pending());

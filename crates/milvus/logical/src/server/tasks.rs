@@ -130,7 +130,8 @@ impl Tasks {
         let (stop, stopped) = oneshot::channel();
         let task = Task { record, progress, ended, failure: None, stop: Some(stop) };
         self.tasks.lock().await.insert(id.clone(), task);
-        let (all, mine) = (self.clone(), id.clone());
+        let all = self.clone();
+        let mine = id.clone();
         let work = move || {
             let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else { return };
             runtime.block_on(async {
@@ -274,7 +275,8 @@ impl Tasks {
             self.bucket.put(&key(id), bytes(&task.record)).await?;
         }
 
-        let (response, mut ended) = (shown(&task.record, &task.progress), task.ended.clone());
+        let response = shown(&task.record, &task.progress);
+        let mut ended = task.ended.clone();
         drop(tasks);
         let _ = ended.wait_for(|ended| *ended).await;
         Ok(response)
@@ -301,7 +303,8 @@ impl Tasks {
 
 /// A task in milvus-backup's format.
 fn shown(record: &Record, progress: &Progress) -> Value {
-    let (done, total) = (progress.done.load(Ordering::Relaxed), progress.total.load(Ordering::Relaxed));
+    let done = progress.done.load(Ordering::Relaxed);
+    let total = progress.total.load(Ordering::Relaxed);
     let progress = match record.state_code {
         SUCCESS => 100,
         _ => done.min(total).saturating_mul(100).checked_div(total).unwrap_or(0).min(99),

@@ -170,7 +170,8 @@ impl Create {
         let mut filter = filter(&self.collection_names, &self.db_collections)?;
         add(&mut filter, &self.filter);
         let name = if self.backup_name.is_empty() { None } else { Some(name(&self.backup_name)?) };
-        let (rbac, index_extra) = (self.rbac, self.with_index_extra);
+        let rbac = self.rbac;
+        let index_extra = self.with_index_extra;
         Ok(create::Options { name, filter, strategy, format, rbac, index_extra, ..create::Options::default() })
     }
 }
@@ -233,7 +234,8 @@ impl Restore {
 impl RestoreSelection {
     /// Renaming rules, and changes to individual collections.
     fn rules(&self) -> Result<(Vec<Rename>, BTreeMap<CollectionName, Single>)> {
-        let (mut rules, mut single) = (Vec::new(), BTreeMap::new());
+        let mut rules = Vec::new();
+        let mut single = BTreeMap::new();
         for database in &self.mapping {
             if database.source.is_empty() || database.target.is_empty() {
                 return Err(wrong("restorePlan: each mapping needs `source` and `target`".into()));

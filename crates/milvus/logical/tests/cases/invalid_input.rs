@@ -35,7 +35,8 @@ async fn connected(world: &World, set: impl FnOnce(&mut eyrie_milvus_client::Mil
 }
 
 async fn created(world: &World, filter: &str) -> Option<Error> {
-    let (name, filter) = (BackupName::parse("new").unwrap(), Filter::parse(filter).unwrap());
+    let name = BackupName::parse("new").unwrap();
+    let filter = Filter::parse(filter).unwrap();
     let options = Options { name: Some(name), filter, ..Options::default() };
     create::create(&world.clients, &world.settings, &options, &Reporter::none()).await.err()
 }
@@ -172,7 +173,8 @@ async fn damaged_meta_is_reported_before_anything_is_made() {
     let world = world().await;
     world.fake_milvus.add("birds", &[(4, 1)]).await;
     world.create("one").await.unwrap();
-    let (bucket, name) = (world.clients.store.bucket(), BackupName::parse("one").unwrap());
+    let bucket = world.clients.store.bucket();
+    let name = BackupName::parse("one").unwrap();
     let before = world.fake_milvus.rows();
     let mut newer: serde_json::Value = serde_json::from_slice(&bucket.read(&name.manifest()).await.unwrap()).unwrap();
     newer["version"] = 99.into();
@@ -266,10 +268,12 @@ async fn each_bit_of_a_tree_without_checksums_may_flip() {
     let world = world().await;
     world.fake_milvus.add("birds", &[(4, 1)]).await;
     world.create("one").await.unwrap();
-    let (bucket, name) = (world.clients.store.bucket(), BackupName::parse("one").unwrap());
+    let bucket = world.clients.store.bucket();
+    let name = BackupName::parse("one").unwrap();
     bucket.delete(&name.manifest()).await.unwrap();
     let full = bucket.read(&name.meta(FULL)).await.unwrap();
-    let (mut refused, mut restored) = (0, 0);
+    let mut refused = 0;
+    let mut restored = 0;
     let step = if std::env::var_os("EYRIE_LONG").is_some() { 1 } else { 11 };
     for bit in (0..full.len() * 8).step_by(step) {
         let mut flipped = full.to_vec();
@@ -309,7 +313,8 @@ async fn each_bit_of_a_tree_without_checksums_may_flip() {
 
 /// Whether a flipped bit is close to one of these strings.
 fn bit_is_of(full: &[u8], bit: usize, words: &[&str]) -> bool {
-    let (from, to) = ((bit / 8).saturating_sub(60), (bit / 8 + 60).min(full.len()));
+    let from = (bit / 8).saturating_sub(60);
+    let to = (bit / 8 + 60).min(full.len());
     let near = String::from_utf8_lossy(&full[from..to]).into_owned();
     words.iter().any(|word| near.contains(word))
 }

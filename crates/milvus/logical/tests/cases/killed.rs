@@ -76,7 +76,8 @@ impl After {
 
 #[tokio::test]
 async fn restore_is_killed_at_every_call_to_milvus() {
-    let (mut after, mut calls) = (After::default(), usize::MAX);
+    let mut after = After::default();
+    let mut calls = usize::MAX;
     for held in [Held::Before, Held::After] {
         for number in 1..calls {
             let world = world().await;
@@ -170,7 +171,8 @@ async fn restore_by_copies_is_killed_at_every_call_to_either_store() {
     let mut after = After::default();
     for of_milvus in [true, false] {
         for number in 1.. {
-            let (storage, backups) = (Bucket::memory(), Bucket::memory());
+            let storage = Bucket::memory();
+            let backups = Bucket::memory();
             let mut world = world_of((&storage, "memory:"), (&backups, "memory:")).await;
             world.settings.backup.config = BucketConfig::new(BucketUrl::parse("memory:elsewhere").unwrap());
             world.fake_milvus.add("birds", &[(4, 1), (6, 0)]).await;

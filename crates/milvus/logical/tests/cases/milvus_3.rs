@@ -79,7 +79,9 @@ async fn world_with_dropped_field(data_type: i32) -> World {
     world.fake_milvus.add("birds", &[(4, 0)]).await;
     world.fake_milvus.edit_schema("birds", |schema| schema.enable_dynamic_field = true);
     let info = world.fake_milvus.stored("birds").2[0];
-    let (collection, partition, segment) = (info.collection_id, info.partition_id, info.segment_id);
+    let collection = info.collection_id;
+    let partition = info.partition_id;
+    let segment = info.segment_id;
     for (field, data_type, value) in [(102, data_type, "{}"), (103, JSON, r#"{"extra":1}"#)] {
         let at = Descriptor { collection, partition, segment, field, from: 1, to: 2, data_type };
         let values = Values::Texts(vec![value.as_bytes().to_vec(); 2]);

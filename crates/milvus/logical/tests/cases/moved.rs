@@ -38,7 +38,8 @@ async fn backups(settings: &Settings) -> usize {
 
 #[tokio::test]
 async fn collections_move_and_the_source_stays() {
-    let ((source, from), (target, to)) = (side("move-a").await, side("move-b").await);
+    let (source, from) = side("move-a").await;
+    let (target, to) = side("move-b").await;
     source.add("birds", &[(10, 0), (7, 2)]).await;
     source.add("eggs", &[(3, 0)]).await;
     let before = source.rows();
@@ -72,11 +73,13 @@ async fn collections_move_and_the_source_stays() {
 /// Interrupted at every call to source and target: the same move resumes, or reports an unknown outcome.
 #[tokio::test]
 async fn a_move_is_killed_at_every_call_to_either_milvus() {
-    let (mut gone_on, mut unsure) = (0, 0);
+    let mut gone_on = 0;
+    let mut unsure = 0;
     for of_target in [false, true] {
         for number in 1.. {
             let name = format!("move-{of_target}-{number}");
-            let ((source, from), (target, to)) = (side(&name).await, side(&format!("{name}-to")).await);
+            let (source, from) = side(&name).await;
+            let (target, to) = side(&format!("{name}-to")).await;
             source.add("birds", &[(4, 1), (6, 0)]).await;
             let held = if of_target { &target } else { &source };
             let options = Options::default();
@@ -127,7 +130,8 @@ async fn limits_hold() {
     let began = tokio::time::Instant::now();
     let options = eyrie_milvus_logical::create::Options::default();
     eyrie_milvus_logical::create::create(&clients, &settings, &options, &reporter).await.unwrap();
-    let (took, bytes) = (began.elapsed().as_secs_f64(), *heard.lock().unwrap());
+    let took = began.elapsed().as_secs_f64();
+    let bytes = *heard.lock().unwrap();
     assert!(bytes > 500 && took >= bytes as f64 / 500.0, "{bytes} bytes took {took} s");
 
     let pace = RateLimiter::new(10);

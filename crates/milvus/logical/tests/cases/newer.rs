@@ -155,7 +155,8 @@ async fn collections_get_what_is_wanted_otherwise() {
     let world = world_of_version("v2.6.12").await;
     world.fake_milvus.add("birds", &[(10, 0)]).await;
     world.created_as("one", Format::Auto).await;
-    let (first, second) = (CollectionName::new("", "first"), CollectionName::new("", "second"));
+    let first = CollectionName::new("", "first");
+    let second = CollectionName::new("", "second");
     let single = Single { shards: None, description: Some("the second".into()) };
     let options = restore::Options {
         renames: Renames::parse("birds:first,birds:second", "").unwrap(),

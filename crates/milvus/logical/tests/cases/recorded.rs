@@ -121,7 +121,8 @@ async fn salvage_keeps_functions_and_rows_that_precede_an_added_field() {
     let mut old = world.settings.storage.clone();
     old.root = "files/old".into();
     let source = Source::over(old).unwrap();
-    let (collection, reporter) = (notes().collection_id, Reporter::none());
+    let collection = notes().collection_id;
+    let reporter = Reporter::none();
 
     let found = salvage::look(&source, &Pick::default(), &reporter).await.unwrap().remove(0);
     let guessed = Schema::guess(&found.seen).functions;

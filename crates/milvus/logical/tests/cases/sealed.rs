@@ -44,7 +44,8 @@ async fn verified(store: &Store, name: &str) -> verify::Verified {
 async fn only_the_private_key_opens_what_is_sealed() {
     let mut world = world().await;
     world.fake_milvus.add("secretive", &[(10, 0), (7, 2)]).await;
-    let ((public, private), (_, other)) = (keys(), keys());
+    let (public, private) = keys();
+    let (_, other) = keys();
     let created = world.seal("one", &public, false).await;
     assert_eq!(created.copied.0, 17);
 
@@ -121,7 +122,8 @@ async fn damage_of_envelopes_is_named_with_and_without_the_key() {
 #[tokio::test]
 async fn rewritten_rows_are_restored_from_an_encrypted_backup() {
     let mut world = world().await;
-    let (logs, deletes) = (vec![vec![(1, 10), (2, 10)], vec![(1, 30)]], vec![(1, 20)]);
+    let logs = vec![vec![(1, 10), (2, 10)], vec![(1, 30)]];
+    let deletes = vec![(1, 20)];
     world.fake_milvus.add_segments("birds", &[Segment { logs, deletes }]).await;
     let (public, private) = keys();
     world.seal("one", &public, false).await;
@@ -143,7 +145,8 @@ async fn rewritten_rows_are_restored_from_an_encrypted_backup() {
 async fn sealed_backups_build_on_those_of_the_same_keys() {
     let mut world = world().await;
     world.fake_milvus.add("birds", &[(4, 1), (6, 0)]).await;
-    let ((public, private), (others, _)) = (keys(), keys());
+    let (public, private) = keys();
+    let (others, _) = keys();
     world.seal("one", &public, false).await;
     world.fake_milvus.add("eggs", &[(3, 0)]).await;
     let second = world.seal("two", &public, true).await;

@@ -77,7 +77,8 @@ async fn live_rows_get_their_texts_their_current_values_and_their_missing_fields
         assert_eq!(logs.iter().map(|log| log.valid.len()).collect::<Vec<_>>(), [3, 2], "field {field}");
     }
 
-    let (seventh, first) = (prose(7), prose(0));
+    let seventh = prose(7);
+    let first = prose(0);
     let bodies = [texts(&[Some("short"), None, Some(seventh.as_str())]), texts(&[Some(""), Some(first.as_str())])];
     assert_eq!(fields[&102], bodies);
     assert_eq!(fields[&104][1], texts(&[Some("note 5"), Some("note 6")]));

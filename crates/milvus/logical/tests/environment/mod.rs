@@ -70,7 +70,8 @@ impl World {
     /// Takes a backup of what `filter` selects, and returns its warnings.
     pub(crate) async fn collect_warnings(&self, name: &str, filter: &str) -> String {
         let (reporter, warnings) = record_warnings();
-        let (name, filter) = (Some(BackupName::parse(name).unwrap()), Filter::parse(filter).unwrap());
+        let name = Some(BackupName::parse(name).unwrap());
+        let filter = Filter::parse(filter).unwrap();
         let options = Options { name, filter, ..Options::default() };
         create::create(&self.clients, &self.settings, &options, &reporter).await.unwrap();
         warnings.lock().unwrap().concat()
@@ -145,7 +146,8 @@ pub(crate) async fn serving(
 ) -> (String, tokio::task::JoinHandle<eyrie_milvus_logical::Result<()>>) {
     let listener = eyrie_api::listener::Listener::bind(([127, 0, 0, 1], 0).into(), None).await.unwrap();
     let address = format!("http://{}/api/v1", listener.address());
-    let (settings, token) = (world.settings.clone(), token.map(eyrie_object_storage::bucket::Secret::new));
+    let settings = world.settings.clone();
+    let token = token.map(eyrie_object_storage::bucket::Secret::new);
     let serving = tokio::spawn(server::serve(settings, listener, token, Box::pin(std::future::pending())));
     let _ = rustls::crypto::ring::default_provider().install_default();
     (address, serving)

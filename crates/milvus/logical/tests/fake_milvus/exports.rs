@@ -67,10 +67,13 @@ impl FakeMilvus {
         let collection = self.find(&request.collection_name)?;
         let target =
             request.target_s3_path.strip_prefix("s3://a-bucket/").ok_or_else(|| refused("a foreign address"))?;
-        let (job, snapshot) = (self.id(), self.id());
+        let job = self.id();
+        let snapshot = self.id();
         let root = format!("{target}/exports/{job}");
         let below = |key: &str| key.strip_prefix("files/").unwrap().to_owned();
-        let (mut files, mut bytes, mut segments) = (0, 0, Vec::new());
+        let mut files = 0;
+        let mut bytes = 0;
+        let mut segments = Vec::new();
         for info in &collection.segments {
             let mut logs = [Vec::new(), Vec::new()];
             for (kind, logs) in ["insert_log", "delta_log"].into_iter().zip(&mut logs) {
@@ -130,7 +133,9 @@ impl FakeMilvus {
         let description = self.bucket.read(key).await.map_err(|error| refused(&error.to_string()))?;
         let description: Value = serde_json::from_slice(&description).unwrap();
         let source = self.find(description["name"].as_str().unwrap()).map(|source| source.schema).unwrap_or_default();
-        let (id, partition, job) = (self.id(), self.id(), self.id());
+        let id = self.id();
+        let partition = self.id();
+        let job = self.id();
         let rows = description["rows"].as_i64().unwrap() - i64::from(self.state.lock().unwrap().compacts_deletes);
         let partitions = vec![("_default".to_owned(), partition)];
         let came = (0..rows).map(|key| (PrimaryKey::Number(key), 0)).collect();
@@ -151,7 +156,8 @@ impl FakeMilvus {
 /// The file of one segment: an Avro record of format version 4 without a container.
 fn segment_file(info: &pb::PersistentSegmentInfo, [inserts, deletes]: &[Vec<String>; 2]) -> Vec<u8> {
     let long = |number: i64| {
-        let (mut zigzag, mut bytes) = (((number << 1) ^ (number >> 63)) as u64, Vec::new());
+        let mut zigzag = ((number << 1) ^ (number >> 63)) as u64;
+        let mut bytes = Vec::new();
         while zigzag >= 0x80 {
             bytes.push(zigzag as u8 | 0x80);
             zigzag >>= 7;

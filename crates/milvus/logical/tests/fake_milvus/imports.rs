@@ -41,7 +41,8 @@ impl FakeMilvus {
             let key = format!("insert_log/{}/{partition}/{segment_id}/{rest}", target.id);
             self.bucket.put(&key, self.bucket.read(&entry.key).await.unwrap()).await.unwrap();
         }
-        let (collection_id, partition_id) = (target.id, partition);
+        let collection_id = target.id;
+        let partition_id = partition;
         let info = pb::PersistentSegmentInfo {
             segment_id,
             collection_id,

@@ -159,7 +159,8 @@ impl Segment {
 impl FakeMilvus {
     /// Starts on a free port, with binlogs in `bucket`; returns the port.
     pub(crate) async fn start(bucket: &Bucket) -> (FakeMilvus, u16) {
-        let (silent, login) = (Arc::default(), Arc::<Mutex<Option<String>>>::default());
+        let silent = Arc::default();
+        let login = Arc::<Mutex<Option<String>>>::default();
         let fake_milvus = FakeMilvus { bucket: bucket.clone(), state: Arc::default(), silent, login: login.clone() };
         fake_milvus.state.lock().unwrap().next = 1000;
         fake_milvus.has_version("v2.3.5");
@@ -204,7 +205,8 @@ impl FakeMilvus {
             fields: vec![field(100, "id", 5, true), field(101, "vector", 101, false)],
             ..pb::CollectionSchema::default()
         };
-        let (id, partition) = (self.id(), self.id());
+        let id = self.id();
+        let partition = self.id();
         let mut infos = Vec::new();
         for Segment { logs, deletes } in segments {
             let segment = self.id();

@@ -90,7 +90,8 @@ async fn list_segments_of_birds(State(fake_milvus): State<FakeMilvus>, RawQuery(
 async fn describe(State(fake_milvus): State<FakeMilvus>, body: String) -> String {
     let body: Value = serde_json::from_str(&body).unwrap();
     let collections: Vec<_> = fake_milvus.state.lock().unwrap().collections.values().cloned().collect();
-    let (mut infos, uncounted) = (Vec::new(), fake_milvus.state.lock().unwrap().uncounted.clone());
+    let mut infos = Vec::new();
+    let uncounted = fake_milvus.state.lock().unwrap().uncounted.clone();
     for id in body["segmentIds"].as_array().unwrap() {
         let found = collections.iter().flat_map(|one| &one.segments).find(|one| Some(one.segment_id) == id.as_i64());
         let Some(info) = found else { return json!({ "code": 1100, "message": "segment not found" }).to_string() };
@@ -105,7 +106,8 @@ async fn describe(State(fake_milvus): State<FakeMilvus>, body: String) -> String
             });
             ids.collect::<Vec<Value>>()
         };
-        let (inserts, deletes) = (logs("insert_log").await, logs("delta_log").await);
+        let inserts = logs("insert_log").await;
+        let deletes = logs("delta_log").await;
         infos.push(json!({
             "segmentID": info.segment_id, "vChannel": "by-dev-rootcoord-dml_0_1v0", "insertLogs": inserts, "deltaLogs": deletes,
         }));

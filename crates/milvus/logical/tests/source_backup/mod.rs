@@ -44,7 +44,8 @@ pub(crate) fn delete_log() -> Vec<u8> {
 }
 
 fn birds() -> CollectionBackup {
-    let (first, second) = ("src-dml_0_500v0", "src-dml_1_500v1");
+    let first = "src-dml_0_500v0";
+    let second = "src-dml_1_500v1";
     CollectionBackup {
         collection_id: 500,
         db_name: "zoo".into(),

@@ -115,7 +115,8 @@ impl Standby {
             ..State::default()
         };
         let standby = Standby { bucket: bucket.clone(), state: Arc::new(Mutex::new(state)) };
-        let (grpc, rest) = (listener().await, listener().await);
+        let grpc = listener().await;
+        let rest = listener().await;
         let ports = (grpc.local_addr().unwrap().port(), rest.local_addr().unwrap().port());
         let service = MilvusServiceServer::new(standby.clone());
         let server = tonic::transport::Server::builder().add_service(service);
@@ -190,12 +191,13 @@ impl State {
         let control = ["src-dml_0_vcchan".to_owned()];
         match (kind.0, kind.1.as_str()) {
             (16, "2") => {
-                let (header, _): (log::CreateDatabaseHeader, log::CreateDatabaseBody) = (decode(header), read(body));
+                let header: log::CreateDatabaseHeader = decode(header);
+                let _: log::CreateDatabaseBody = read(body);
                 assert_eq!((vchannels, self.databases.insert(header.db_name, header.db_id)), (&control[..], None));
             }
             (5, "1") => {
-                let (header, body): (log::CreateCollectionHeader, log::CreateCollectionBody) =
-                    (decode(header), read(body));
+                let header: log::CreateCollectionHeader = decode(header);
+                let body: log::CreateCollectionBody = read(body);
                 let channels = [&body.virtual_channel_names[..], &control].concat();
                 assert_eq!((vchannels, header.collection_id), (&channels[..], body.collection_id));
                 assert_eq!((body.base.unwrap().msg_type, header.partition_ids), (100, body.partition_ids.clone()));
@@ -213,7 +215,8 @@ impl State {
                 self.collections.insert(format!("{}.{}", body.db_name, body.collection_name), collection);
             }
             (34, "2") => {
-                let (header, body): (log::CreateIndexHeader, log::CreateIndexBody) = (decode(header), read(body));
+                let header: log::CreateIndexHeader = decode(header);
+                let body: log::CreateIndexBody = read(body);
                 self.by_id(header.collection_id).indexes.push(body.field_index.unwrap());
             }
             (19, "2") => {
@@ -237,7 +240,8 @@ impl State {
                 assert_eq!(collection.channels, vchannels);
                 collection.imports.push((import.options.clone(), files));
                 let name = format!("{}.{}", import.db_name, import.collection_name);
-                let (job, asked) = (import.job_id, 0);
+                let job = import.job_id;
+                let asked = 0;
                 self.jobs.insert(job, Job { collection: name, import, asked, rows: None, committed: false });
             }
             (45, "2") => {
@@ -332,7 +336,8 @@ impl MilvusService for Standby {
         request: Request<Streaming<pb::ReplicateRequest>>,
     ) -> Answer<BoxStream<pb::ReplicateResponse>> {
         assert_eq!(request.metadata().get("cluster-id").unwrap(), SOURCE);
-        let (mut messages, standby) = (request.into_inner(), self.clone());
+        let mut messages = request.into_inner();
+        let standby = self.clone();
         let (answer, answers) = mpsc::channel(16);
         tokio::spawn(async move {
             while let Ok(Some(pb::ReplicateRequest { request: Some(Content::ReplicateMessage(came)) })) =

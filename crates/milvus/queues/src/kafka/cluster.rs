@@ -195,7 +195,8 @@ pub(super) fn exists(topic: &MetadataResponseTopic) -> bool {
 
 pub(super) fn find_address(metadata: &MetadataResponse, id: BrokerId) -> Option<String> {
     let broker = metadata.brokers.iter().find(|broker| broker.node_id == id)?;
-    let (host, port) = (broker.host.as_str(), broker.port);
+    let host = broker.host.as_str();
+    let port = broker.port;
     Some(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
 }
 

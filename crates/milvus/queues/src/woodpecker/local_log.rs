@@ -119,7 +119,8 @@ impl SegmentFile {
 
     /// All blocks up to the first one that is not whole.
     pub(super) fn list_blocks(&self) -> Result<Vec<BlockIndex>> {
-        let (mut blocks, mut offset) = (Vec::new(), 0);
+        let mut blocks = Vec::new();
+        let mut offset = 0;
         while let Some(index) = self.find_block(offset)? {
             blocks.push(index);
             offset += u64::from(index.size);

@@ -200,7 +200,8 @@ impl Servers {
         next: Position,
         segment: &WoodpeckerSegment,
     ) -> Result<Fetched> {
-        let (mut at_end, mut doubtful): (Vec<String>, Vec<String>) = (Vec::new(), Vec::new());
+        let mut at_end: Vec<String> = Vec::new();
+        let mut doubtful: Vec<String> = Vec::new();
         let mut failure = None;
         for server in self.sort(segment) {
             match self.ask(&server, log_id, next, segment.state).await {

@@ -113,7 +113,8 @@ impl StoredLog {
         block: Vec<u8>,
         uploads: &mut Uploads,
     ) -> Result<()> {
-        let (number, offset) = (next_number(earlier), len_of(earlier));
+        let number = next_number(earlier);
+        let offset = len_of(earlier);
         match self.clone() {
             Self::Objects(log) => {
                 uploads.add(log, segment, number, block);

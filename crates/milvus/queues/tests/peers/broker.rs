@@ -41,7 +41,8 @@ impl TestBroker {
     }
 
     pub(crate) fn wait_until_ready(&mut self) {
-        let (child, began) = (self.child.as_mut().unwrap(), Instant::now());
+        let child = self.child.as_mut().unwrap();
+        let began = Instant::now();
         while !self.broker.is_ready() {
             let is_running = child.try_wait().unwrap().is_none();
             assert!(

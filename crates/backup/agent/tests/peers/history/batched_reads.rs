@@ -114,7 +114,8 @@ impl Writer {
 
     async fn put(&mut self) {
         let n = self.roll(KEYS);
-        let (key, value) = (self.key(n), self.value());
+        let key = self.key(n);
+        let value = self.value();
         let put = PutRequest { key: key.clone().into(), value: value.clone().into(), ..PutRequest::default() };
         let answer = self.kv.put(put).await.unwrap().into_inner();
         self.live.insert(key.clone(), 0);
@@ -123,7 +124,8 @@ impl Writer {
 
     /// Writes many keys in one revision, and deletes some.
     async fn txn(&mut self) {
-        let (mut success, mut changes) = (Vec::new(), Vec::new());
+        let mut success = Vec::new();
+        let mut changes = Vec::new();
         let keys = if self.roll(10) == 0 { KEYS } else { 2 + self.roll(30) };
         for n in 0..keys {
             let key = self.key(n);
@@ -153,7 +155,8 @@ impl Writer {
 
     /// Deletes all keys in one revision, if there are any.
     async fn clear(&mut self) {
-        let (key, end) = (format!("writer-{:04}/", self.name), format!("writer-{:04}0", self.name));
+        let key = format!("writer-{:04}/", self.name);
+        let end = format!("writer-{:04}0", self.name);
         let request = DeleteRangeRequest { key: key.into(), range_end: end.into(), ..DeleteRangeRequest::default() };
         let answer = self.kv.delete_range(request).await.unwrap().into_inner();
         let gone: Changes = std::mem::take(&mut self.live).into_keys().map(|key| (key, None)).collect();
@@ -165,7 +168,8 @@ impl Writer {
     /// Writes a key with a lease that expires.
     async fn lease(&mut self) {
         let granted = self.leases.lease_grant(LeaseGrantRequest { ttl: 100, id: 0 }).await.unwrap().into_inner();
-        let (key, value) = (format!("leased-{:04}", self.name).into_bytes(), self.value());
+        let key = format!("leased-{:04}", self.name).into_bytes();
+        let value = self.value();
         let lease = granted.id;
         let put = PutRequest { key: key.clone().into(), value: value.clone().into(), lease, ..PutRequest::default() };
         let header = self.kv.put(put).await.unwrap().into_inner().header;
@@ -188,7 +192,8 @@ impl Crowd {
     /// Starts writers; each `number` has its own keys.
     async fn start(etcd: &Etcd, number: u64) -> Self {
         let ledger = Arc::new(Ledger::default());
-        let (stop, rest) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
+        let stop = Arc::new(AtomicBool::new(false));
+        let rest = Arc::new(AtomicBool::new(false));
         let mut tasks = Vec::new();
         let channel = Endpoint::from_shared(etcd.endpoint.clone()).unwrap().connect().await.unwrap();
         for name in (0..WRITERS).map(|name| number * WRITERS + name) {
@@ -201,7 +206,8 @@ impl Crowd {
                 dice: 0x9e37_79b9_7f4a_7c15 ^ (name + 1),
                 count: 0,
             };
-            let (stop, rest) = (stop.clone(), rest.clone());
+            let stop = stop.clone();
+            let rest = rest.clone();
             tasks.push(tokio::spawn(async move {
                 while !stop.load(Ordering::Relaxed) {
                     if rest.load(Ordering::Relaxed) {
@@ -261,7 +267,8 @@ impl Listener {
 fn listen(mut follow: ChangeStream, to: tokio::sync::watch::Receiver<i64>) -> Listener {
     let heard_to = Arc::new(AtomicI64::new(0));
     let batches = Arc::new(AtomicU64::new(0));
-    let (told, counted) = (heard_to.clone(), batches.clone());
+    let told = heard_to.clone();
+    let counted = batches.clone();
     let task = tokio::spawn(async move {
         let mut heard: Vec<RevisionChanges> = Vec::new();
         loop {
@@ -322,7 +329,8 @@ async fn marked(etcd: &mut Etcd, ledger: &Ledger) -> ResumePoint {
 }
 
 fn batches(every_ms: u64, revisions_per_watch: i64) -> BatchSettings {
-    let (every, rest) = (Duration::from_millis(every_ms), Duration::from_millis(300));
+    let every = Duration::from_millis(every_ms);
+    let rest = Duration::from_millis(300);
     BatchSettings { busy_rate: 250, busy_windows: 1, every, revisions_per_watch, rest }
 }
 
@@ -341,7 +349,8 @@ async fn relay(endpoint: &str) -> String {
     });
     tokio::spawn(async move {
         while let Ok((mut near, _)) = listener.accept().await {
-            let (to, mut cut) = (to.clone(), cut.subscribe());
+            let to = to.clone();
+            let mut cut = cut.subscribe();
             tokio::spawn(async move {
                 let mut far = TcpStream::connect(to).await.unwrap();
                 tokio::select! {
@@ -416,10 +425,12 @@ async fn members_that_die_while_they_are_read_cost_no_revision() {
         let stop = Arc::new(AtomicBool::new(false));
         let mut writers = Vec::new();
         for n in 0..WRITERS {
-            let (mut kv, stop) = (cluster[n as usize % members].kv.clone(), stop.clone());
+            let mut kv = cluster[n as usize % members].kv.clone();
+            let stop = stop.clone();
             writers.push(tokio::spawn(async move {
                 for value in 0u64.. {
-                    let (key, value) = (format!("key-{n}").into(), value.to_string().into());
+                    let key = format!("key-{n}").into();
+                    let value = value.to_string().into();
                     // the outcome of failed requests is only known to the store
                     let put = kv.put(PutRequest { key, value, ..PutRequest::default() });
                     let put = tokio::time::timeout(Duration::from_secs(2), put).await;

@@ -51,7 +51,9 @@ impl Archived {
 
     /// The same with a choice of the archive's format.
     pub(super) async fn in_format(format: Option<u32>, logs: Vec<Vec<u8>>, key_folder: Option<&Path>) -> Self {
-        let (mut etcd, milvus, archive) = (Etcd::start().await, Bucket::memory(), Bucket::memory());
+        let mut etcd = Etcd::start().await;
+        let milvus = Bucket::memory();
+        let archive = Bucket::memory();
         let binlogs = (1000..).take(logs.len()).map(|log_id| Binlog { log_id, entries_num: 1, ..Binlog::default() });
         let field = FieldBinlog { field_id: 100, binlogs: binlogs.collect(), ..FieldBinlog::default() };
         let segment =
@@ -62,7 +64,8 @@ impl Archived {
         etcd.put("by-dev/meta/datacoord-meta/s/1/2/3", segment.encode_to_vec()).await;
         let revision = Revision(etcd.put("by-dev/meta/datacoord-meta/binlog/1/2/3/100", field.encode_to_vec()).await);
 
-        let (mut seal_to, mut keys) = (Recipients::none(), Identities::default());
+        let mut seal_to = Recipients::none();
+        let mut keys = Identities::default();
         if let Some(file) = key_folder.map(|folder| folder.join("key")) {
             seal_to = Recipients::parse([keygen(&file, "today").unwrap().to_string().as_str()]).unwrap();
             keys = Identities::parse(&std::fs::read_to_string(file).unwrap()).unwrap();
@@ -77,7 +80,8 @@ impl Archived {
     pub(super) async fn repack(&self, packs: usize) {
         let catalog = unguarded::open(&self.archive).read_catalog().await.unwrap().catalog;
         let mut writers: Vec<PackWriter> = (0..packs).map(|_| PackWriter::default()).collect();
-        let (mut lines, mut old_files) = (Vec::new(), BTreeSet::new());
+        let mut lines = Vec::new();
+        let mut old_files = BTreeSet::new();
         for (number, entry) in read_index(&self.archive, &catalog).await.unwrap().entries().enumerate() {
             let place = names::packed_at(&entry.stored.path).map(|at| (names::pack(at.pack), at.offset as usize));
             let (file, offset) = place.unwrap_or((entry.stored.path.clone(), 0));
@@ -115,7 +119,8 @@ impl Archived {
     }
 
     fn shard(&self, dir: &Path, target: &Bucket, shard: &str) -> Request {
-        let (at, shard) = (PointInTime::Revision(self.revision), Some(shard.parse().unwrap()));
+        let at = PointInTime::Revision(self.revision);
+        let shard = Some(shard.parse().unwrap());
         Request { point: RequestedPoint::named(at, None), shard, ..whole(dir, "store", target) }
     }
 }
@@ -130,8 +135,8 @@ async fn packed_objects_cost_one_read_for_each_pack_and_one_write_each() {
     for (name, key_folder) in [("plain", None), ("encrypted", Some(dir.path()))] {
         let archived = Archived::of([small(199), vec![vec![1]]].concat(), key_folder).await;
         archived.repack(2).await;
-        let ((archive, reads), (target, writes)) =
-            (FaultInjector::over(&archived.archive), FaultInjector::over(&Bucket::memory()));
+        let (archive, reads) = FaultInjector::over(&archived.archive);
+        let (target, writes) = FaultInjector::over(&Bucket::memory());
 
         let prepared = prepare(
             &open_archive(&archive, &archived.keys),
@@ -153,7 +158,8 @@ async fn packed_objects_cost_one_read_for_each_pack_and_one_write_each() {
 
 #[tokio::test]
 async fn a_stale_listing_is_no_failure_but_a_lost_write_is() {
-    let (archived, dir) = (Archived::of(small(120), None).await, tempfile::tempdir().unwrap());
+    let archived = Archived::of(small(120), None).await;
+    let dir = tempfile::tempdir().unwrap();
     let (target, writes) = FaultInjector::over(&Bucket::memory());
     writes.on(Action::List, Fault::StaleList);
     restore(&archived.archive, whole(dir.path(), "stale", &target)).await.unwrap();
@@ -179,7 +185,8 @@ async fn a_stale_listing_is_no_failure_but_a_lost_write_is() {
 
 #[tokio::test]
 async fn objects_that_move_after_the_plan_are_found_and_a_damaged_one_costs_no_neighbor() {
-    let (archived, dir) = (Archived::of(small(20), None).await, tempfile::tempdir().unwrap());
+    let archived = Archived::of(small(20), None).await;
+    let dir = tempfile::tempdir().unwrap();
     archived.repack(1).await;
     let target = Bucket::memory();
     let prepared = prepare(
@@ -209,8 +216,10 @@ async fn objects_that_move_after_the_plan_are_found_and_a_damaged_one_costs_no_n
 
 #[tokio::test]
 async fn the_last_step_reads_only_what_no_shard_has_verified() {
-    let (archived, dir) = (Archived::of(small(40), None).await, tempfile::tempdir().unwrap());
-    let (dir, archive) = (dir.path(), &archived.archive);
+    let archived = Archived::of(small(40), None).await;
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let archive = &archived.archive;
     must_be_whole(archive).await;
     let (target, calls) = FaultInjector::over(&Bucket::memory());
 

@@ -46,8 +46,10 @@ fn request() -> OpenRequest {
 impl Watched {
     /// Opens the latest point in time in `dir`, or continues there.
     async fn open(archived: &Archived, dir: &Path) -> Self {
-        let ((bucket, calls), bytes) = (FaultInjector::over(&archived.archive), Arc::<AtomicU64>::default());
-        let (bucket, identities) = (bucket.with_meter(bytes.clone()), archived.keys.clone());
+        let (bucket, calls) = FaultInjector::over(&archived.archive);
+        let bytes = Arc::<AtomicU64>::default();
+        let bucket = bucket.with_meter(bytes.clone());
+        let identities = archived.keys.clone();
         let mut archive = unguarded::open_with_keys(bucket, &identities);
         dir.clone_into(&mut archive.scratch);
 
@@ -138,7 +140,8 @@ async fn no_forged_byte_is_served() {
 }
 
 async fn serve_forged_object(format: u32) {
-    let (content, dir) = (noise(5 * MIB), tempfile::tempdir().unwrap());
+    let content = noise(5 * MIB);
+    let dir = tempfile::tempdir().unwrap();
     let archived = Archived::in_format(Some(format), vec![content.clone()], None).await;
     let file = contents(&archived.archive).await.into_keys().find(|name| name.starts_with(names::OBJECTS)).unwrap();
     let mut forged = content.clone();
@@ -168,7 +171,8 @@ async fn serve_forged_object(format: u32) {
 
 #[tokio::test]
 async fn a_kept_directory_finds_objects_that_have_moved_into_another_pack() {
-    let (logs, dir) = ([small(3), vec![noise(2 * MIB)]].concat(), tempfile::tempdir().unwrap());
+    let logs = [small(3), vec![noise(2 * MIB)]].concat();
+    let dir = tempfile::tempdir().unwrap();
     let archived = Archived::of(logs.clone(), Some(dir.path())).await;
     archived.repack(1).await;
     drop(Watched::open(&archived, dir.path()).await);
@@ -206,7 +210,8 @@ async fn with_large_index(count: u64) -> Archived {
 async fn the_start_reads_as_much_of_a_large_index_as_of_a_larger_one() {
     let mut costs = Vec::new();
     for count in [OPEN_READS_INDEX_MAX, OPEN_READS_INDEX_MAX + 8 * INDEX_PART_LINES as u64] {
-        let (archived, dir) = (with_large_index(count).await, tempfile::tempdir().unwrap());
+        let archived = with_large_index(count).await;
+        let dir = tempfile::tempdir().unwrap();
         let watched = Watched::open(&archived, dir.path()).await;
         let of_index = watched.calls.log().iter().filter(|call| call.key.starts_with(names::INDEX)).count();
         costs.push((of_index, watched.take_bytes()));
@@ -228,7 +233,8 @@ async fn the_start_reads_as_much_of_a_large_index_as_of_a_larger_one() {
 
 #[tokio::test]
 async fn an_object_that_a_large_index_lacks_is_reported_by_the_check_also_after_a_restart() {
-    let (archived, dir) = (with_large_index(OPEN_READS_INDEX_MAX).await, tempfile::tempdir().unwrap());
+    let archived = with_large_index(OPEN_READS_INDEX_MAX).await;
+    let dir = tempfile::tempdir().unwrap();
     archived.record(vec![Line::Removed { source: SourcePath::new(log_name(7)).unwrap(), stored: None }], 0).await;
     drop(Watched::open(&archived, dir.path()).await);
 

@@ -56,7 +56,8 @@ fn count_on_logs(calls: &FaultInjector, action: Action) -> usize {
 async fn no_object_is_read_from_a_lost_etcd_until_the_next_backup() {
     let (mut first, mut second, mut third) = tokio::join!(Etcd::start(), Etcd::start(), Etcd::start());
     for count in [12, 120] {
-        let (dir, archive) = (tempfile::tempdir().unwrap(), Bucket::memory());
+        let dir = tempfile::tempdir().unwrap();
+        let archive = Bucket::memory();
         let (milvus, calls) = FaultInjector::over(&bucket_with(logs(count, 100_000)).await);
         back_up(&mut first, count, &milvus, &archive).await;
 
@@ -89,8 +90,10 @@ async fn no_object_is_read_from_a_lost_etcd_until_the_next_backup() {
 #[tokio::test]
 async fn another_content_of_the_same_length_never_passes() {
     let (mut first, mut second) = tokio::join!(Etcd::start(), Etcd::start());
-    let (dir, archive) = (tempfile::tempdir().unwrap(), Bucket::memory());
-    let (name, other) = (log_name(110), vec![200; 50]);
+    let dir = tempfile::tempdir().unwrap();
+    let archive = Bucket::memory();
+    let name = log_name(110);
+    let other = vec![200; 50];
 
     // its objects are older than the backup, like versions that were brought back
     let mut older = logs(120, 50);
@@ -114,7 +117,8 @@ async fn another_content_of_the_same_length_never_passes() {
 
 #[tokio::test]
 async fn one_request_confirms_a_restored_object_and_gives_its_proof() {
-    let (dir, reporter) = (tempfile::tempdir().unwrap(), Reporter::none());
+    let dir = tempfile::tempdir().unwrap();
+    let reporter = Reporter::none();
     for (name, key_folder) in [("plain", None), ("encrypted", Some(dir.path()))] {
         let archived = Archived::of([logs(1, 2 << 20), logs(1, 1000)].concat(), key_folder).await;
         let opened = open_archive(&archived.archive, &archived.keys);
@@ -132,9 +136,11 @@ async fn one_request_confirms_a_restored_object_and_gives_its_proof() {
 #[tokio::test]
 async fn a_killed_restore_moves_nothing_again_that_it_has_written() {
     for count in [5, 50] {
-        let (archived, dir) = (Archived::of(logs(count, 256 << 10), None).await, tempfile::tempdir().unwrap());
+        let archived = Archived::of(logs(count, 256 << 10), None).await;
+        let dir = tempfile::tempdir().unwrap();
         let (archive, reads) = FaultInjector::over(&archived.archive);
-        let (opened, reporter) = (open_without_keys(&archive), Reporter::none());
+        let opened = open_without_keys(&archive);
+        let reporter = Reporter::none();
 
         // a first restore shows which call reads the object at 80 %
         let prepared =
@@ -166,7 +172,8 @@ async fn a_killed_restore_moves_nothing_again_that_it_has_written() {
 
 #[tokio::test]
 async fn a_local_file_that_a_power_failure_has_zeroed_is_replaced() {
-    let (archived, dir) = (Archived::of(logs(5, 256 << 10), None).await, tempfile::tempdir().unwrap());
+    let archived = Archived::of(logs(5, 256 << 10), None).await;
+    let dir = tempfile::tempdir().unwrap();
     let folder = dir.path().join("objects");
     let target = Bucket::at(folder.to_str().unwrap()).unwrap();
     restore(&archived.archive, whole(dir.path(), "a", &target)).await.unwrap();
@@ -188,7 +195,9 @@ async fn a_local_file_that_a_power_failure_has_zeroed_is_replaced() {
 
 #[tokio::test]
 async fn a_repair_of_objects_alone_reads_those_that_the_listing_would_pass() {
-    let (mut etcd, dir, archive) = (Etcd::start().await, tempfile::tempdir().unwrap(), Bucket::memory());
+    let mut etcd = Etcd::start().await;
+    let dir = tempfile::tempdir().unwrap();
+    let archive = Bucket::memory();
     let (milvus, calls) = FaultInjector::over(&bucket_with(logs(12, 100_000)).await);
     back_up(&mut etcd, 12, &milvus, &archive).await;
 

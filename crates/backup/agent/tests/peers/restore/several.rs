@@ -37,7 +37,8 @@ async fn install_segment(etcd: &mut Etcd, root: &str, bucket: &Bucket, root_path
 
 /// A backup with the settings `milvus.root` and `milvus.root-path`.
 async fn backup(etcd: &Etcd, bucket: &Bucket, archive: &Bucket, root: Option<&str>, root_path: &str) -> BackupJob {
-    let (objects_at, root) = (ObjectRoot::bucket(root_path), root.map(str::to_owned));
+    let objects_at = ObjectRoot::bucket(root_path);
+    let root = root.map(str::to_owned);
     let milvus = Some(MilvusBucket { bucket: bucket.clone(), objects_at, root, parallel: 4, subfolder: None });
     BackupJob { milvus, ..common::backup(etcd, None, archive).await }
 }
@@ -84,7 +85,9 @@ fn set(roots: &[&str]) -> BTreeSet<String> {
 #[tokio::test]
 async fn of_two_milvus_the_one_without_objects_is_left_out_unless_it_is_asked_for() {
     let mut etcd = Etcd::start().await;
-    let (bucket, archive, dir) = (Bucket::memory(), Bucket::memory(), tempfile::tempdir().unwrap());
+    let bucket = Bucket::memory();
+    let archive = Bucket::memory();
+    let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     install(&mut etcd, "prod", &bucket, "files/").await;
     install(&mut etcd, "test", &bucket, "files/test/").await;
@@ -131,7 +134,9 @@ async fn of_two_milvus_the_one_without_objects_is_left_out_unless_it_is_asked_fo
 #[tokio::test]
 async fn the_milvus_with_objects_moves_and_the_other_stays() {
     let mut etcd = Etcd::start().await;
-    let (bucket, archive, dir) = (Bucket::memory(), Bucket::memory(), tempfile::tempdir().unwrap());
+    let bucket = Bucket::memory();
+    let archive = Bucket::memory();
+    let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     install(&mut etcd, "prod", &bucket, "files/").await;
     install(&mut etcd, "prod/eu", &bucket, "eu/").await;
@@ -152,7 +157,9 @@ async fn the_milvus_with_objects_moves_and_the_other_stays() {
 #[tokio::test]
 async fn objects_of_another_milvus_in_the_bucket_are_neither_archived_nor_in_the_way() {
     let mut etcd = Etcd::start().await;
-    let (bucket, archive, dir) = (Bucket::memory(), Bucket::memory(), tempfile::tempdir().unwrap());
+    let bucket = Bucket::memory();
+    let archive = Bucket::memory();
+    let dir = tempfile::tempdir().unwrap();
     install(&mut etcd, "a", &bucket, "").await;
     install(&mut etcd, "b", &bucket, "other/").await;
     let done = take(&backup(&etcd, &bucket, &archive, Some("a"), "").await).await.unwrap();
@@ -179,7 +186,9 @@ async fn objects_of_another_milvus_in_the_bucket_are_neither_archived_nor_in_the
 #[tokio::test]
 async fn settings_that_find_no_object_are_named_and_nothing_is_archived() {
     let mut etcd = Etcd::start().await;
-    let (bucket, other, archive) = (Bucket::memory(), Bucket::memory(), Bucket::memory());
+    let bucket = Bucket::memory();
+    let other = Bucket::memory();
+    let archive = Bucket::memory();
     install(&mut etcd, "by-dev", &bucket, "file/").await;
     other.put("elsewhere/insert_log/1/2/3/4/5", vec![1]).await.unwrap();
     let cases: [(&Bucket, Option<&str>, &str, &[String]); 5] = [
@@ -218,7 +227,8 @@ async fn settings_that_find_no_object_are_named_and_nothing_is_archived() {
 #[tokio::test]
 async fn two_milvus_with_one_root_path_are_distinguished_in_the_advice() {
     let mut etcd = Etcd::start().await;
-    let (bucket, archive) = (Bucket::memory(), Bucket::memory());
+    let bucket = Bucket::memory();
+    let archive = Bucket::memory();
     install(&mut etcd, "/milvus", &bucket, "production/").await;
     install_segment(&mut etcd, "by-dev", &bucket, "test/", &Segment::recorded_as(1)).await;
     let said = take(&backup(&etcd, &bucket, &archive, None, "production").await).await.unwrap_err().to_string();
@@ -229,7 +239,8 @@ async fn two_milvus_with_one_root_path_are_distinguished_in_the_advice() {
 #[tokio::test]
 async fn a_new_milvus_is_not_misplaced_and_wrong_settings_show_with_its_first_objects() {
     let mut etcd = Etcd::start().await;
-    let (bucket, archive) = (Bucket::memory(), Bucket::memory());
+    let bucket = Bucket::memory();
+    let archive = Bucket::memory();
     let wrong = backup(&etcd, &bucket, &archive, None, "files").await;
     take(&wrong).await.unwrap();
     let (stop, stopped) = oneshot::channel::<()>();
@@ -260,7 +271,8 @@ async fn a_new_milvus_is_not_misplaced_and_wrong_settings_show_with_its_first_ob
 #[tokio::test]
 async fn an_archive_does_not_continue_with_another_place_or_another_milvus_unnoticed() {
     let mut etcd = Etcd::start().await;
-    let (bucket, archive) = (Bucket::memory(), Bucket::memory());
+    let bucket = Bucket::memory();
+    let archive = Bucket::memory();
     install(&mut etcd, "a", &bucket, "files/").await;
     take(&backup(&etcd, &bucket, &archive, None, "files").await).await.unwrap();
     let said = take(&backup(&etcd, &bucket, &archive, None, "file").await).await.unwrap_err().to_string();
@@ -279,7 +291,9 @@ async fn an_archive_does_not_continue_with_another_place_or_another_milvus_unnot
 #[tokio::test]
 async fn a_restore_finds_the_objects_whatever_root_path_the_settings_name() {
     let mut etcd = Etcd::start().await;
-    let (bucket, archive, dir) = (Bucket::memory(), Bucket::memory(), tempfile::tempdir().unwrap());
+    let bucket = Bucket::memory();
+    let archive = Bucket::memory();
+    let dir = tempfile::tempdir().unwrap();
     install(&mut etcd, "by-dev", &bucket, "production/").await;
     let done = take(&backup(&etcd, &bucket, &archive, None, "production").await).await.unwrap();
     let wrong = Some(ObjectRoot::bucket("files"));

@@ -24,7 +24,8 @@ const HOME: &str = "/var/lib/milvus/data";
 pub(crate) async fn milvus_archive(seal_to: Recipients) -> (Etcd, Bucket, Segment) {
     let mut etcd = Etcd::start().await;
     let segment = Segment::recorded();
-    let (milvus, archive) = (Bucket::memory(), Bucket::memory());
+    let milvus = Bucket::memory();
+    let archive = Bucket::memory();
     segment.store(&milvus).await;
     segment.write(&mut etcd).await;
     let backup = BackupJob { seal_to, ..backup(&etcd, Some(&milvus), &archive).await };

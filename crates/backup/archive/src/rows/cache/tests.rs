@@ -18,7 +18,9 @@ const LARGE_LEN: usize = ROWS_SMALL_FILE_LEN_MAX as usize + 1;
 #[tokio::test(start_paused = true)]
 async fn files_are_downloaded_once_and_side_by_side_for_all_readings() {
     for (count, len, round_trips) in [(20, 10, 1), (200, 10, 1), (20, LARGE_LEN, 1), (200, LARGE_LEN, 4)] {
-        let (memory, folder, cache) = (Bucket::memory(), tempfile::tempdir().unwrap(), RowCache::default());
+        let memory = Bucket::memory();
+        let folder = tempfile::tempdir().unwrap();
+        let cache = RowCache::default();
         let files = write_files(&memory, count, len).await;
         let (archive, faults) = FaultInjector::over(&memory);
         faults.delay_transfers(ROUND_TRIP);
@@ -35,7 +37,9 @@ async fn files_are_downloaded_once_and_side_by_side_for_all_readings() {
 
 #[tokio::test]
 async fn a_merged_file_of_several_blocks_is_downloaded_once() {
-    let (memory, folder, cache) = (Bucket::memory(), tempfile::tempdir().unwrap(), RowCache::default());
+    let memory = Bucket::memory();
+    let folder = tempfile::tempdir().unwrap();
+    let cache = RowCache::default();
     let merged = row_files::merge(memory.clone(), TimelineId(1), write_files(&memory, 5, 300_000).await).await.unwrap();
     let (archive, faults) = FaultInjector::over(&memory);
 
@@ -49,7 +53,8 @@ async fn a_merged_file_of_several_blocks_is_downloaded_once() {
 
 #[tokio::test]
 async fn files_without_room_are_read_all_the_same() {
-    let (archive, folder) = (Bucket::memory(), tempfile::tempdir().unwrap());
+    let archive = Bucket::memory();
+    let folder = tempfile::tempdir().unwrap();
     let files = write_files(&archive, 10, 1000).await;
     let largest = files.iter().map(|file| file.stored.len).max().unwrap();
 
@@ -62,12 +67,15 @@ async fn files_without_room_are_read_all_the_same() {
 
 #[tokio::test]
 async fn damage_is_reported_by_every_reading_that_does_not_use_the_replica() {
-    let (archive, folder, cache) = (Bucket::memory(), tempfile::tempdir().unwrap(), RowCache::default());
+    let archive = Bucket::memory();
+    let folder = tempfile::tempdir().unwrap();
+    let cache = RowCache::default();
     let files = write_files(&archive, 3, 1000).await;
     let path = files[1].stored.path.as_str();
     let mut content = archive.read(path).await.unwrap().to_vec();
 
-    let (replica, mut with_replica) = (Bucket::memory(), archive.clone());
+    let replica = Bucket::memory();
+    let mut with_replica = archive.clone();
     replica.put("intact", content.clone()).await.unwrap();
     with_replica.substitute(path, &replica, "intact");
     content[500] ^= 1;

@@ -92,7 +92,8 @@ fn writer_active(by: &WriterId, quiet_secs: i64) -> Error {
                 .to_owned(),
         )
     } else {
-        let (quiet_secs, limit) = (quiet_secs.max(0).unsigned_abs(), WRITER_QUIET.as_secs());
+        let quiet_secs = quiet_secs.max(0).unsigned_abs();
+        let limit = WRITER_QUIET.as_secs();
         let next = format!(
             "if this writer has ended, wait {} s more (a writer on another machine counts as active until then). If \
              the writer is running, stop it. If you know that the writer is dead, pass --take-over",
@@ -179,7 +180,8 @@ mod tests {
         let check = |ago_secs: i64| {
             let source = Source { cluster: "00000000000000aa".into(), milvus_roots: Vec::new(), objects: false };
             let at = UnixMillis(UnixMillis::now().0 - ago_secs * 1000);
-            let (id, writer) = (ArchiveId::new("a").unwrap(), WriterId::new("elsewhere:1:a").unwrap());
+            let id = ArchiveId::new("a").unwrap();
+            let writer = WriterId::new("elsewhere:1:a").unwrap();
             let draft = Catalog::open(id, writer, at, Opened { source, sealed_to: Vec::new(), program: None }).unwrap();
             check_inactive(&Catalog::begin(draft).unwrap()).map_err(|error| error.to_string())
         };

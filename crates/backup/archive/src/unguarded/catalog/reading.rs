@@ -42,7 +42,8 @@ pub(crate) async fn read_recent(bucket: &Bucket, pin: Option<Link>) -> Result<Re
 /// # Errors
 /// The bucket failed, or a history file can't be used.
 pub async fn load_history(bucket: &Bucket, catalog: &mut Catalog) -> Result<()> {
-    let (mut files, unloaded) = (HistoryFiles::new(), catalog.unloaded_history().cloned().collect::<Vec<_>>());
+    let mut files = HistoryFiles::new();
+    let unloaded = catalog.unloaded_history().cloned().collect::<Vec<_>>();
     let bucket = &crate::prefetch::prefetch(bucket, unloaded.clone()).await;
     for file in unloaded {
         let content = read_file(bucket, &file.path, file.len).await?;
@@ -184,7 +185,8 @@ pub async fn copied_records(bucket: &Bucket) -> Result<Vec<Seq>> {
 /// As [`read`].
 #[boxed]
 pub(crate) async fn read_newer(bucket: &Bucket, known: &Reading) -> Result<Option<Reading>> {
-    let (name, mut newer) = (names::record, None::<Reading>);
+    let name = names::record;
+    let mut newer = None::<Reading>;
     loop {
         let head = newer.as_ref().unwrap_or(known).catalog.head().seq;
         match bucket.read(name(head.next()).as_str()).await {

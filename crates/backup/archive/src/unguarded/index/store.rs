@@ -66,7 +66,8 @@ async fn store_parts(
 }
 
 async fn store_part(bucket: &Bucket, after: Seq, nonce: &str, number: usize, lines: Vec<Line>) -> Result<Part> {
-    let (first, last) = (lines[0].source().clone(), lines[lines.len() - 1].source().clone());
+    let first = lines[0].source().clone();
+    let last = lines[lines.len() - 1].source().clone();
     let content = encode_piece(&lines);
     drop(lines);
 

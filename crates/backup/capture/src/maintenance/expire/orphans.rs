@@ -48,7 +48,8 @@ pub(super) async fn find_orphans(
         }
     }
 
-    let (catalog, index) = (catalog.clone(), index.clone());
+    let catalog = catalog.clone();
+    let index = index.clone();
     compute(move || {
         let old: PagedMap<StoredPath, ()> = old.finish();
         // If the index is inconsistent, which was reported before, no file counts as orphaned.

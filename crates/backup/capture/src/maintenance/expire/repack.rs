@@ -65,7 +65,8 @@ pub(super) async fn select(
     if lengths.is_empty() {
         return Ok(PagedList::new());
     }
-    let (catalog, index) = (catalog.clone(), index.clone());
+    let catalog = catalog.clone();
+    let index = index.clone();
     compute(move || plan_repack(&catalog, &index, &lengths, &pending, UnixMillis::now())).await
 }
 
@@ -95,7 +96,8 @@ impl Moves {
                     std::mem::take(&mut new).store(bucket).await?;
                 }
             }
-            let (len, hash) = (bytes.len() as u64, Sha256::of(&bytes).into());
+            let len = bytes.len() as u64;
+            let hash = Sha256::of(&bytes).into();
             old_packs.push(Stored { path: names::pack(pack), len, hash, locked_until_ms: None });
         }
 

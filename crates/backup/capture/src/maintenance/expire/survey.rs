@@ -46,7 +46,8 @@ impl Survey {
     /// A record is lost or damaged. The backup has it in memory, and would plan with files that no restore can find.
     #[boxed]
     pub async fn read(archive: &Archive, policy: Policy) -> Result<Self> {
-        let (bucket, reading) = (archive.unguarded().bucket(), archive.read_catalog().await?);
+        let bucket = archive.unguarded().bucket();
+        let reading = archive.read_catalog().await?;
         // the records before an unusable checkpoint have the same state
         if let Some(damage) = reading.damage.iter().find(|damage| !damage.is_of_checkpoint()) {
             let cause = format!("retention has deleted nothing, because the catalog is damaged: {damage}");
@@ -96,7 +97,8 @@ impl Survey {
         super::plan(catalog, Ok(&self.index), &self.policy, now, &|plan, index| {
             let paths = self.candidates.iter().map(|source| index.versions(&source).collect());
             let objects = ObjectPlan::of_paths(plan, paths, &references);
-            let (young, locked) = (self.young.max(objects.young), self.locked.max(objects.locked));
+            let young = self.young.max(objects.young);
+            let locked = self.locked.max(objects.locked);
             let needed = (index.len() as u64).saturating_sub(objects.removed.len() as u64 + young + locked);
             ObjectPlan { needed, young, locked, ..objects }
         })

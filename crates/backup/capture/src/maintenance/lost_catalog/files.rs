@@ -92,7 +92,8 @@ async fn read_full(
     let (len, sha256) = archive.unguarded().bucket().hash(path.as_str(), storage::bucket::Hash::Sha256).await?;
     let invalid = |fault: eyrie_disk::Error| invalid_database(path, &fault);
 
-    let (mut roots, mut last) = (RootFinder::default(), None);
+    let mut roots = RootFinder::default();
+    let mut last = None;
     read_history(&database, |changes| {
         for event in &changes.events {
             roots.see(event.key());
@@ -128,7 +129,8 @@ async fn download_snapshot(archive: &Archive, path: &StoredPath) -> Result<(Snap
     let stored =
         archive.unguarded().bucket().read_stream(path.as_str(), ByteRange::ALL).await?.bytes.map_err(Error::from);
     let mut content = open(stored, Encoding::of(path), &archive.identities, u64::MAX).await?;
-    let (mut file, mut check) = (create_temporary(&archive.scratch).map_err(failed)?, TrailerCheck::default());
+    let mut file = create_temporary(&archive.scratch).map_err(failed)?;
+    let mut check = TrailerCheck::default();
     while let Some(chunk) = content.try_next().await? {
         check.update(&chunk);
         file.write_all(&chunk).map_err(failed)?;

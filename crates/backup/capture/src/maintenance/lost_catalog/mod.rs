@@ -113,7 +113,8 @@ pub async fn prepare(archive: &Archive, config: &Config) -> Result<CatalogPlan> 
 /// Another writer came first, or a bucket failed.
 #[boxed(?Send)]
 pub async fn write(archive: &Archive, plan: &CatalogPlan, reporter: &Reporter) -> Result<()> {
-    let (bucket, mut catalog) = (archive.unguarded().bucket(), plan.catalog.clone());
+    let bucket = archive.unguarded().bucket();
+    let mut catalog = plan.catalog.clone();
     if !plan.is_written {
         // reading the files may have taken hours
         if archive.unguarded().expecting(None).read_recent_catalog().await.is_ok() {

@@ -75,7 +75,8 @@ pub(super) async fn transfer_pack(
 
 /// The bytes to begin with, which include all of `own`, and the entries of the first intact table of contents.
 fn combine(pack: PackId, own: Option<&[u8]>, theirs: Option<&[u8]>) -> (Vec<u8>, Vec<Entry>) {
-    let (own, theirs) = (own.unwrap_or_default(), theirs.unwrap_or_default());
+    let own = own.unwrap_or_default();
+    let theirs = theirs.unwrap_or_default();
     match decode_contents(pack, own) {
         Ok(contents) => (own.to_vec(), contents),
         Err(_) => {

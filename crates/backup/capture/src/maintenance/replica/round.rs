@@ -149,7 +149,8 @@ impl Round<'_> {
             self.reporter.found(count, files.iter().map(|file| file.to.len).sum::<u64>() + objects.bytes);
         }
 
-        let (origin, to) = (self.catalog, self.writer.bucket());
+        let origin = self.catalog;
+        let to = self.writer.bucket();
         let (inline, files): (Vec<_>, Vec<_>) =
             files.into_iter().partition(|file| origin.inline_bytes(&file.from).is_some());
         let reporter = self.reporter;
@@ -255,7 +256,9 @@ impl Round<'_> {
         let stored = store_sorted(self.writer.bucket(), self.writer.catalog(), lines).await?;
 
         let added = objects.added;
-        let (objects, bytes, stored_bytes) = (added.objects, added.bytes, added.stored_bytes);
+        let objects = added.objects;
+        let bytes = added.bytes;
+        let stored_bytes = added.stored_bytes;
         Ok(Some(CopiedItem::Index(Piece { stored, removes: false, objects, bytes, stored_bytes, merged: None })))
     }
 }

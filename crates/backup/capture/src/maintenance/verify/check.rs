@@ -75,8 +75,10 @@ pub(super) async fn files(
     let bucket = &bucket.with_purpose(Purpose::Verification);
     let metadata = plan.checks.iter().filter(|check| check.read || !listing.confirms(&check.stored));
     let requested = (metadata.clone().count() + plan.single.len() + plan.packed.len()) as u64;
-    let (of_files, of_bytes) = (plan.files, plan.read_bytes);
-    let (mut files, mut bytes) = (of_files - requested, 0);
+    let of_files = plan.files;
+    let of_bytes = plan.read_bytes;
+    let mut files = of_files - requested;
+    let mut bytes = 0;
     reporter.report(Event::Verifying { files, of_files, bytes, of_bytes });
     let mut take = |seen: &mut Findings, check: Check, result: CheckResult| {
         files += 1;

@@ -157,7 +157,8 @@ async fn plan_checks(
     let listing = if reads_all { Listing::default() } else { listing::list_files(bucket).await? };
 
     let fulls: Vec<Seq> = catalog.fulls().iter().map(|(_, full)| full.seq).collect();
-    let (catalog, index) = (catalog.clone(), index.clone());
+    let catalog = catalog.clone();
+    let index = index.clone();
     compute(move || (verify_plan(&catalog, &index, &listing, &fulls, &coverage), listing)).await
 }
 

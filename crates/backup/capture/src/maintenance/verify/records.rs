@@ -41,7 +41,8 @@ pub(super) struct RecordCheck<'a> {
 impl RecordCheck<'_> {
     /// Returns the damage. A record where two portions meet may be named twice.
     pub(super) async fn run(mut self, pin: Option<Link>, older: OlderRecords) -> Result<Vec<Damage>> {
-        let (oldest, start) = (self.catalog.records_from(), self.find_start().await?);
+        let oldest = self.catalog.records_from();
+        let start = self.find_start().await?;
         let is_listed = older == OlderRecords::Listed && start > oldest;
         let listed = if is_listed { self.list(oldest..=start).await } else { Listed::default() };
 
@@ -58,7 +59,8 @@ impl RecordCheck<'_> {
 
     /// The newest intact checkpoint with a whole portion of records after it, or else the oldest record.
     async fn find_start(&self) -> Result<Seq> {
-        let (oldest, head) = (self.catalog.records_from(), self.catalog.head().seq);
+        let oldest = self.catalog.records_from();
+        let head = self.catalog.head().seq;
         let latest = Seq(head.0.saturating_sub(RECORDS_AT_ONCE as u64));
         for seq in self.checkpoints_in(oldest.next()..=latest).into_iter().rev() {
             if let Some(file) = read_record(self.bucket, seq).await?.and_then(checkpoint_file)

@@ -116,10 +116,12 @@ impl Pass {
         let bytes_before = queue.bytes;
         let bucket = archive.unguarded().bucket().with_purpose(Purpose::Verification);
         let suspects = self.read_files(&bucket, &mut progress, &mut queue, time, reporter).await?;
-        let (bytes, files_left) = (bytes_before - queue.bytes, queue.files);
+        let bytes = bytes_before - queue.bytes;
+        let files_left = queue.files;
 
         let mut is_last = files_left == 0 && (is_plan_new || has_caught_up);
-        let (mut report, mut failure) = (None, None);
+        let mut report = None;
+        let mut failure = None;
         if is_last {
             progress.suspects.extend(suspects);
             let coverage = Coverage::AfterSlices(progress.clone());
@@ -173,7 +175,9 @@ impl Pass {
         reporter: &Reporter,
     ) -> Result<BTreeSet<StoredPath>> {
         let Queue { next, files, bytes, .. } = queue;
-        let (began, of_files, of_bytes) = (Instant::now(), *files, *bytes);
+        let began = Instant::now();
+        let of_files = *files;
+        let of_bytes = *bytes;
         let pack_permits = &Semaphore::new(PACKS_READ_AT_ONCE);
         let numbers = (0_u64..).take_while(|number| *number == 0 || began.elapsed() < time);
         let reads = numbers.zip(next).map(|(number, (position, checks))| async move {
@@ -182,7 +186,9 @@ impl Pass {
         let mut reads = futures::stream::iter(reads).buffer_unordered(bucket.parallel());
 
         let mut saves = tokio::time::interval_at(tokio::time::Instant::now() + PASS_SAVED_EVERY, PASS_SAVED_EVERY);
-        let (mut suspects, mut ahead, mut passed) = (BTreeSet::new(), BTreeMap::new(), 0_u64);
+        let mut suspects = BTreeSet::new();
+        let mut ahead = BTreeMap::new();
+        let mut passed = 0_u64;
         loop {
             let (number, result) = tokio::select! {
                 read = reads.next() => match read {
@@ -233,7 +239,8 @@ async fn plan(archive: &Archive, known: Option<PassProgress>) -> Result<(PassPro
     }
 
     let (plan, progress) = compute(move || (progress.plan(&catalog, &index), progress)).await?;
-    let (files, bytes) = (plan.files, plan.bytes);
+    let files = plan.files;
+    let bytes = plan.bytes;
     Ok((progress, Queue { next: Box::new(plan.into_files()), files, bytes, is_index_whole }))
 }
 
@@ -252,7 +259,8 @@ async fn readable_index(bucket: &Bucket, catalog: &Catalog) -> Result<(Index, bo
 }
 
 async fn read_file(bucket: &Bucket, position: Position, checks: Vec<Check>, packs: &Semaphore) -> Result<FileResult> {
-    let (files, bytes) = (checks.len() as u64, checks.iter().map(Check::read_bytes).fold(0, u64::saturating_add));
+    let files = checks.len() as u64;
+    let bytes = checks.iter().map(Check::read_bytes).fold(0, u64::saturating_add);
     let stored = checks[0].stored.clone();
     let is_intact = match pack_of(&stored) {
         None => matches!(check::read(bucket, &stored).await, CheckResult::Well),
@@ -320,7 +328,8 @@ mod tests {
     fn a_pass_in_memory_is_not_continued_after_a_long_pause() {
         let source = Source { cluster: "00000000000000aa".into(), milvus_roots: Vec::new(), objects: false };
         let opened = Opened { source, sealed_to: Vec::new(), program: None };
-        let (id, writer) = (ArchiveId::new("archive").unwrap(), WriterId::new("writer").unwrap());
+        let id = ArchiveId::new("archive").unwrap();
+        let writer = WriterId::new("writer").unwrap();
         let catalog = Catalog::begin(Catalog::open(id, writer, UnixMillis::now(), opened).unwrap()).unwrap();
 
         for (pause_ms, continues) in [(PASS_PAUSE_MAX_MS / 2, true), (PASS_PAUSE_MAX_MS * 2, false)] {

@@ -78,7 +78,8 @@ impl Mirror {
         may_delete: bool,
         reporter: Reporter,
     ) {
-        let (copier, recorded) = (self.copier.clone(), self.tracker.recorded_files());
+        let copier = self.copier.clone();
+        let recorded = self.tracker.recorded_files();
         let reading = read(copier, files.clone(), prefix, catalog, recorded, reporter.clone());
         let checking = reporter.clone();
         self.jobs.spawn(async move {
@@ -125,7 +126,8 @@ impl Mirror {
                 return Err(error.context(what));
             }
             Err(error) => {
-                let (cause, next) = (error.what(), error.next_step());
+                let cause = error.what();
+                let next = error.next_step();
                 adoption.reporter.warn(format!(
                     "{what}, so this backup copies all objects itself: {cause}. To use the shards' copies, stop this \
                      backup, and {next}"
@@ -204,8 +206,10 @@ impl Mirror {
         let (objects, bytes) = self.adopted.as_ref().map_or((0, 0), |adopted| (adopted.objects, adopted.bytes));
         adoption.reporter.info(format!("adopted {} ({}) from the shards", plural(objects, "object"), byte_size(bytes)));
 
-        let (archive, files) = (self.copier.to.clone(), std::mem::take(&mut adoption.files));
-        let (may_delete, reporter) = (adoption.may_delete, adoption.reporter.clone());
+        let archive = self.copier.to.clone();
+        let files = std::mem::take(&mut adoption.files);
+        let may_delete = adoption.may_delete;
+        let reporter = adoption.reporter.clone();
         self.jobs.spawn(async move {
             let note = format!("the files shards/take-* in {archive} are no longer needed, and can be deleted");
             if !may_delete {
@@ -245,7 +249,8 @@ async fn read(
 /// Leaves out every object and pack that an earlier run has recorded, since retention may move or delete those.
 fn select_unrecorded(copies: PagedMap<String, ShardCopy>, catalog: &Catalog, recorded: &RecordedFiles) -> Adoptable {
     let recorded_packs = recorded.packs();
-    let (mut adoptable, mut by_pack) = (Adoptable::default(), Sorter::default());
+    let mut adoptable = Adoptable::default();
+    let mut by_pack = Sorter::default();
     for (path, copy) in copies.into_iter().filter(|(path, _)| !recorded.holds(path)) {
         if let Some(pack) = pack_of(&copy.entry.stored) {
             let is_free = || !recorded_packs.contains(&pack) && !catalog.names(&names::pack(pack));

@@ -98,7 +98,8 @@ impl ShardJob<'_> {
             () = &mut *stop => return Ok(ShardSummary::default()),
         };
 
-        let (from, to) = (self.milvus.bucket.clone(), self.archive.unguarded().bucket().clone());
+        let from = self.milvus.bucket.clone();
+        let to = self.archive.unguarded().bucket().clone();
         let is_packing = self.pack_from > 0 && tasks.len() >= self.pack_from;
         let mut copying = Copying {
             job: self,
@@ -195,13 +196,15 @@ impl Copying<'_> {
         {
             let next = self.again.pop().or_else(|| tasks.next().map(|task| (Instant::now(), task)));
             let Some((at, task)) = next else { return };
-            let (copier, small) = (self.copier.clone(), self.small);
+            let copier = self.copier.clone();
+            let small = self.small;
             self.jobs.spawn(async move {
                 let pause = at.saturating_duration_since(Instant::now());
                 if !pause.is_zero() {
                     sleep(pause).await;
                 }
-                let (path, len) = (task.path.clone(), Some(task.listed.len));
+                let path = task.path.clone();
+                let len = Some(task.listed.len);
                 let wanted =
                     Wanted { path, what: What::Object, before: None, len, requires_len: true, takes_cut: false };
                 Finished::Copy(task, copier.copy_wanted(&wanted, small).await)
@@ -271,7 +274,8 @@ impl Copying<'_> {
         if self.pack.is_empty() {
             return;
         }
-        let (pack, objects) = (std::mem::take(&mut self.pack), std::mem::take(&mut self.in_pack));
+        let pack = std::mem::take(&mut self.pack);
+        let objects = std::mem::take(&mut self.in_pack);
         let archive = self.job.archive.unguarded().bucket().clone();
         self.packs_in_flight += 1;
         self.jobs.spawn(async move { Finished::Pack(objects, pack.store(&archive).await.map_err(of_upload)) });

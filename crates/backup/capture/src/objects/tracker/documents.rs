@@ -58,7 +58,8 @@ impl ObjectTracker {
 
     /// The metadata changed before its document was read: older revisions still need what it lists.
     fn read_outdated(&mut self, path: &str, open: &PendingObject, bytes: &[u8]) {
-        let (from, to) = (open.since, open.until.unwrap_or(self.now));
+        let from = open.since;
+        let to = open.until.unwrap_or(self.now);
         let references = &self.milvus[open.milvus];
         let objects_at = references.objects_at().clone();
         let objects = match references.list(&open.name, bytes) {

@@ -136,7 +136,9 @@ impl Known {
     pub(crate) fn as_of(index: &Index, catalog: &Catalog, Basis { complete, newest }: Basis) -> Self {
         let line = catalog.current();
         let timeline = line.id;
-        let (mut recorded, mut used_since, mut damaged) = (PagedMap::new(), PagedMap::new(), Vec::new());
+        let mut recorded = PagedMap::new();
+        let mut used_since = PagedMap::new();
+        let mut damaged = Vec::new();
 
         let suspects = SuspectFiles::of(catalog);
         for (path, versions) in index.paths() {

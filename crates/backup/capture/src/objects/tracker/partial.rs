@@ -148,7 +148,8 @@ impl ObjectTracker {
     }
 
     fn compare_references(&mut self, comparison: &mut Comparison, loaded: &mut PagedSet<String>, count: usize) {
-        let (milvus, references) = (comparison.milvus, &self.milvus[comparison.milvus]);
+        let milvus = comparison.milvus;
+        let references = &self.milvus[comparison.milvus];
         let mut objects: Vec<ObjectRef> = match &comparison.next {
             Some(next) => references.iter_from(next).take(count + 1).collect(),
             None => references.iter().take(count + 1).collect(),

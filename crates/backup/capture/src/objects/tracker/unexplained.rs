@@ -194,7 +194,8 @@ impl ObjectTracker {
     /// One that is deleted before its copy does not count as missing: Milvus also writes temporary files.
     fn want_unexplained(&mut self, path: String, stamp: &Stamp, is_rewritten: bool, since: Revision) {
         let name = ObjectName::AsWritten(path.as_str().into());
-        let (class, need) = (ObjectClass::Other, LossImpact::Rebuilt);
+        let class = ObjectClass::Other;
+        let need = LossImpact::Rebuilt;
         let object = ObjectRef { name, path: path.clone(), class, collection: None, segment: None, size: None, need };
 
         // An earlier run has archived the content that belongs to the first revision. A new one is that of later ones.

@@ -110,7 +110,8 @@ impl Catalog {
         let Some((line, full)) = self.full(verified.full) else { return };
         let rows = line.rows.needed(full.taken.revision, verified.up_to).filter(|_| verified.damaged.len() < NAMED_MAX);
         let rows: Vec<StoredPath> = rows.map(|one| one.file.stored.path.clone()).collect();
-        let (line, from) = (line.id, full.taken.revision);
+        let line = line.id;
+        let from = full.taken.revision;
         let of_chain = |uses: &Vec<ReferencedRange>| uses.iter().any(|one| one.meets(line, from, verified.up_to));
         let known =
             self.damaged_uses.iter().filter(|(path, uses)| path.as_str().starts_with(OBJECTS) && of_chain(uses));

@@ -134,7 +134,8 @@ fn record(timeline: TimelineId, sizes: impl ExactSizeIterator<Item = u64>, summa
 }
 
 fn summarize_segments(pieces: &[&TailPiece], stored: Stored) -> TailPiece {
-    let (first, last) = (pieces[0], pieces[pieces.len() - 1]);
+    let first = pieces[0];
+    let last = pieces[pieces.len() - 1];
     let segment = Segment {
         first: first.segment.first,
         first_at_ms: first.segment.first_at_ms,
@@ -148,7 +149,8 @@ fn summarize_segments(pieces: &[&TailPiece], stored: Stored) -> TailPiece {
 }
 
 fn summarize_rows(files: &[&RowLogFile], stored: Stored) -> RowLogFile {
-    let (first, last) = (files[0], files[files.len() - 1]);
+    let first = files[0];
+    let last = files[files.len() - 1];
     let oldest_ms = files.iter().map(|one| one.file.oldest_ms).min().unwrap_or(first.file.oldest_ms);
     let file =
         RowFile { last: last.file.last, oldest_ms, newest_ms: last.file.newest_ms, stored, ..first.file.clone() };

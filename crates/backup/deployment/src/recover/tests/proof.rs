@@ -48,7 +48,8 @@ fn a_store_that_listens_is_replaced_only_on_request_or_without_its_volumes() {
 #[test]
 fn only_a_bucket_that_will_be_written_is_probed() {
     for writes_to_bucket in [false, true] {
-        let (mut site, options) = (FakeSite::new(Err("connection refused".into())), options(None));
+        let mut site = FakeSite::new(Err("connection refused".into()));
+        let options = options(None);
         site.findings.preview.as_mut().unwrap().as_mut().unwrap().writes_to_bucket = writes_to_bucket;
 
         let mut recovery = Recovery { site: &mut site, options: &options, progress: &|_| {} };

@@ -213,7 +213,8 @@ impl<'a> Start<'a> {
         self.schema = complete_schema(&mut reader, &self.collection).await?;
         let (timeline, keys) = read_keys_before(&mut reader, request.from_ms).await?;
 
-        let (archive, reporter) = (self.archive, self.reporter);
+        let archive = self.archive;
+        let reporter = self.reporter;
         let plan = self.plan_from(request, &mut reader, (timeline, &keys));
         archive.holding(&[(timeline, keys.revision)], reporter, plan).await
     }

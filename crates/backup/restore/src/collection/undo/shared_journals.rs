@@ -108,10 +108,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_running_journal_is_encrypted_for_the_recipients_of_the_archive() {
-        let (bucket, key) = (Bucket::memory(), Identities::generate());
+        let bucket = Bucket::memory();
+        let key = Identities::generate();
         let source = Source { cluster: "00000000000000aa".into(), milvus_roots: Vec::new(), objects: false };
         let opened = Opened { source, sealed_to: key.to_recipients().texts(), program: None };
-        let (id, writer) = (ArchiveId::new("archive").unwrap(), WriterId::new("writer").unwrap());
+        let id = ArchiveId::new("archive").unwrap();
+        let writer = WriterId::new("writer").unwrap();
         let catalog = Catalog::begin(Catalog::open(id, writer, UnixMillis::now(), opened).unwrap()).unwrap();
 
         let journals = SharedJournals::new(&unguarded::open(&bucket), &catalog).unwrap();

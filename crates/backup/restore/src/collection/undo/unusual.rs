@@ -73,7 +73,8 @@ impl UnusualRequests {
         everyday.retain(|rows| *rows <= everyday_max);
         let doubtful_rows = if stands_out { remove_everyday(&mut inside, &everyday, everyday_max) } else { 0 };
 
-        let (from_ms, to_ms) = (inside.first()?.0, inside.last()?.0);
+        let from_ms = inside.first()?.0;
+        let to_ms = inside.last()?.0;
         let smallest = inside.iter().map(|(_, rows)| *rows).min()?;
         let between = || deleting().filter(|(at_ms, _)| (from_ms..=to_ms).contains(at_ms)).map(|(_, size)| size.rows());
         Some(Self {

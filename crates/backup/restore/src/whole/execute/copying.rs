@@ -133,7 +133,8 @@ impl Copying<'_> {
 
     /// Returns the metadata of the copy, if a request has confirmed it.
     async fn copy(&self, archive: &HeldFiles, object: &StoredObject, action: ObjectAction) -> Result<Option<Stat>> {
-        let (entry, to) = (&object.entry, &self.target.bucket);
+        let entry = &object.entry;
+        let to = &self.target.bucket;
         let name = self.target.name(&entry.source);
         if let Some(file) = self.restore.objects.moved.get(&entry.source) {
             return objects::write_moved(archive, (file, &entry.stored), to, &name).await.map(|()| None);

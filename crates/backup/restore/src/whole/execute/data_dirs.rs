@@ -18,7 +18,8 @@ pub(super) fn write(to: &ClusterTarget, restored: &Restored) -> Result<()> {
         }
 
         let identity = Identity { cluster: to.cluster, member: one.member, name: one.name.clone() };
-        let (data_dir, wal_dir) = (one.data_dir.as_path(), one.wal_dir.as_deref());
+        let data_dir = one.data_dir.as_path();
+        let wal_dir = one.wal_dir.as_deref();
         let members = to.initial_members.clone();
         let target = RestoreTarget { data_dir, wal_dir, identity, members, bump_revision: 0 };
         let written = match to.format {

@@ -85,7 +85,8 @@ impl PreparedRestore {
             self.plan.warnings.push(Warning::DamageAvoided(vec![what]));
         }
         self.write_settings();
-        let (lacks_objects, next) = (self.lacks_objects(), self.next_steps(reporter).await);
+        let lacks_objects = self.lacks_objects();
+        let next = self.next_steps(reporter).await;
         // Copying can take hours. A store that another restore has written meanwhile has the same IDs as this one.
         self.request.metadata.iter().try_for_each(MetadataTarget::check_unused)?;
         self.move_queue_aside(reporter).await?;

@@ -78,7 +78,8 @@ impl<'a> Recorder<'a> {
         if !self.is_on() || self.waits_for_listing(entry, action) {
             return;
         }
-        let (bucket, name) = (&self.target.bucket, self.target.name(&entry.source));
+        let bucket = &self.target.bucket;
+        let name = self.target.name(&entry.source);
         let proof = match confirmed {
             Some(stat) => prove(bucket, stat, entry.hash),
             None => prove_current(bucket, &name, entry.len, entry.hash).await,

@@ -56,7 +56,8 @@ fn verify(Restored { keys, buckets }: &Restored, path: &Path) -> Result<()> {
     visited.map_err(unreadable)?;
     if !equal || wanted.next().is_some() {
         let found = History::of(&file, keys.scratch()).map_err(unreadable)?.live_keys()?;
-        let (expected, found) = (keys.digest(), found.digest());
+        let expected = keys.digest();
+        let found = found.digest();
         let cause = format!("the written snapshot file has the wrong content: expected {expected}, found {found}");
         return Err(Error::new(ErrorKind::Unverified, cause));
     }
@@ -117,7 +118,8 @@ mod tests {
     fn keys(values: &[&'static str]) -> LiveKeys {
         let mut keys = History::new(std::env::temp_dir());
         for (value, revision) in values.iter().zip(2..) {
-            let (key, value) = (Bytes::from(format!("key-{revision}")), Bytes::from(*value));
+            let key = Bytes::from(format!("key-{revision}"));
+            let value = Bytes::from(*value);
             let event = Event::Put { key, value, create_revision: Revision(revision), version: 1, lease: LeaseId(0) };
             keys.apply(&RevisionChanges {
                 revision: Revision(revision),

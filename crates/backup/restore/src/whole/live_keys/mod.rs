@@ -134,8 +134,11 @@ impl History {
             let (tombstone, kv) = match event {
                 Event::Delete { key } => (true, KeyValue { key: key.clone(), ..KeyValue::default() }),
                 Event::Put { key, value, create_revision, version, lease } => {
-                    let (create_revision, lease) = (create_revision.0, lease.0);
-                    let (key, value, mod_revision) = (key.clone(), value.clone(), main);
+                    let create_revision = create_revision.0;
+                    let lease = lease.0;
+                    let key = key.clone();
+                    let value = value.clone();
+                    let mod_revision = main;
                     (false, KeyValue { key, value, create_revision, mod_revision, version: *version, lease })
                 }
             };
@@ -151,7 +154,8 @@ impl History {
 
     /// Finds the live keys.
     pub(crate) fn live_keys(mut self) -> Result<LiveKeys> {
-        let (summary, mut milvus) = (self.summary()?, Pairs::new(self.runs.scratch()));
+        let summary = self.summary()?;
+        let mut milvus = Pairs::new(self.runs.scratch());
         if !summary.roots.is_empty() {
             let merged = self.runs.merge(|record| {
                 if summary.roots.iter().any(|roots| roots.may_own(record.key())) {
@@ -204,8 +208,10 @@ struct Batch {
 impl Summary {
     /// Of the live records, in key order.
     fn of(batches: impl IntoIterator<Item = Batch>) -> Self {
-        let (mut digester, mut finder) = (Digester::default(), RootFinder::default());
-        let (mut records_len, mut leases) = (0, BTreeMap::<LeaseId, u64>::new());
+        let mut digester = Digester::default();
+        let mut finder = RootFinder::default();
+        let mut records_len = 0;
+        let mut leases = BTreeMap::<LeaseId, u64>::new();
         for Batch { bytes, spans } in batches {
             records_len += bytes.len() as u64;
             for record in spans.into_iter().map(|span| &bytes[span]) {
@@ -244,7 +250,8 @@ impl LiveKeys {
             let old = before.remove(&key).unwrap_or_default();
             let old = if new == key { old } else { KeyValue { lease: old.lease, ..KeyValue::default() } };
             let create_revision = if old.version > 0 { old.create_revision } else { main };
-            let (version, lease) = (old.version + 1, old.lease);
+            let version = old.version + 1;
+            let lease = old.lease;
             let kv = KeyValue { key: new, value, create_revision, mod_revision: main, version, lease };
             history.push(Position { main, sub }, false, &kv)?;
         }
@@ -259,7 +266,9 @@ impl LiveKeys {
         for record in self.milvus.records() {
             let view = record::view(&record).unwrap_or_default();
             if let Some(key) = written.get(&record.slice(view.key.clone())) {
-                let (create_revision, version, lease) = (view.create_revision, view.version, view.lease.0);
+                let create_revision = view.create_revision;
+                let version = view.version;
+                let lease = view.lease.0;
                 found.insert((*key).clone(), KeyValue { create_revision, version, lease, ..KeyValue::default() });
             }
         }

@@ -39,7 +39,8 @@ enum Block {
 impl Pairs {
     /// A temporary file is made in the folder `scratch`.
     pub(crate) fn new(scratch: &Path) -> Self {
-        let (scratch, failure) = (scratch.to_owned(), OnceLock::new());
+        let scratch = scratch.to_owned();
+        let failure = OnceLock::new();
         Self { scratch, shape: KEY_BLOCKS, filling: Vec::new(), blocks: Vec::new(), file: None, file_len: 0, failure }
     }
 
@@ -73,7 +74,8 @@ impl Pairs {
 
     /// The records.
     pub(crate) fn records(&self) -> impl Iterator<Item = Bytes> + Clone {
-        let (mut blocks, mut rest) = (self.blocks.iter(), Bytes::new());
+        let mut blocks = self.blocks.iter();
+        let mut rest = Bytes::new();
         std::iter::from_fn(move || {
             while rest.is_empty() {
                 rest = self.read(blocks.next()?).map_err(|cause| self.failure.set(cause)).ok()?;

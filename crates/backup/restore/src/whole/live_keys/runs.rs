@@ -93,7 +93,10 @@ impl Runs {
     }
 
     pub(super) fn with_run_len(scratch: PathBuf, run_len: usize) -> Self {
-        let (buffer, pushed, runs, live) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let buffer = Vec::new();
+        let pushed = Vec::new();
+        let runs = Vec::new();
+        let live = Vec::new();
         Self { scratch, run_len, buffer, pushed, runs, live, file: None, writing: None }
     }
 
@@ -111,7 +114,8 @@ impl Runs {
         let start = self.buffer.len();
         self.buffer.extend_from_slice(bytes);
         let key = record::view(bytes).unwrap_or_default().key;
-        let (record, key) = (start..self.buffer.len(), start + key.start..start + key.end);
+        let record = start..self.buffer.len();
+        let key = start + key.start..start + key.end;
         self.pushed.push(Pushed { at, tombstone, record, key });
         Ok(())
     }
@@ -130,7 +134,8 @@ impl Runs {
         }
         let mut last: Option<Vec<u8>> = None;
         while let Some(mut top) = next.peek_mut() {
-            let (run, record) = (top.run, &top.record);
+            let run = top.run;
+            let record = &top.record;
             if last.as_deref() != Some(record.key()) {
                 record.key().clone_into(last.get_or_insert_default());
                 if !record.tombstone {
@@ -162,7 +167,9 @@ impl Runs {
     fn live_of<'a>(&'a self, run: &'a Run) -> io::Result<Cursor<'a>> {
         let mut cursor = self.cursor(run, 0);
         cursor.fill(usize::try_from(run.len).map_err(io::Error::other)?)?;
-        let (by_key, mut spans, mut start) = (cursor.block.clone(), vec![0..0; run.pushed], 0);
+        let by_key = cursor.block.clone();
+        let mut spans = vec![0..0; run.pushed];
+        let mut start = 0;
         while let Some(record) = cursor.next()? {
             let end = by_key.len() - cursor.block.len();
             if self.is_live(run.first + record.number) {
@@ -236,7 +243,8 @@ impl Runs {
 impl Runs {
     /// Damages the temporary file.
     pub(super) fn flip_a_byte(&self) {
-        let (file, mut byte) = (self.file.as_ref().unwrap(), [0]);
+        let file = self.file.as_ref().unwrap();
+        let mut byte = [0];
         file.read_exact_at(&mut byte, 40).unwrap();
         file.write_all_at(&[byte[0] ^ 1], 40).unwrap();
     }
@@ -261,7 +269,9 @@ fn encode(
         let records: Vec<&[u8]> = next.iter().map(|item| &buffer[pushed[item.place].record.clone()]).collect();
         key_sort::fetch(records.into_iter());
     };
-    let (mut len, mut checksum, mut last) = (0, 0, None);
+    let mut len = 0;
+    let mut checksum = 0;
+    let mut last = None;
     for &Sortable { place: number, .. } in order.chunks(FETCHED_AT_ONCE).inspect(fetch).flatten() {
         let one = &pushed[number];
         let key = &buffer[one.key.clone()];
@@ -309,9 +319,12 @@ impl Cursor<'_> {
         self.fill(HEAD_LEN)?;
         let head = self.block.first_chunk::<HEAD_LEN>().ok_or_else(changed)?;
         let word = |at: usize| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
-        let (at, tombstone) =
-            (Position { main: i64::from(word(4)) << 32 | i64::from(word(0)), sub: word(8) }, head[12] != 0);
-        let (number, len, key, key_end) = (word(13) as usize, word(17) as usize, word(21) as usize, word(25) as usize);
+        let at = Position { main: i64::from(word(4)) << 32 | i64::from(word(0)), sub: word(8) };
+        let tombstone = head[12] != 0;
+        let number = word(13) as usize;
+        let len = word(17) as usize;
+        let key = word(21) as usize;
+        let key_end = word(25) as usize;
         self.block.advance(HEAD_LEN);
         self.fill(len)?;
         if key > key_end || key_end > len {

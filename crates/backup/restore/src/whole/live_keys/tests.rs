@@ -8,7 +8,8 @@ use proptest::prelude::*;
 use super::*;
 
 fn put(key: &str, value: &str, version: i64) -> Event {
-    let (key, value) = (Bytes::from(key.to_owned()), Bytes::from(value.to_owned()));
+    let key = Bytes::from(key.to_owned());
+    let value = Bytes::from(value.to_owned());
     Event::Put { key, value, create_revision: Revision(2), version, lease: LeaseId(7) }
 }
 

@@ -190,7 +190,8 @@ async fn check_keys(
     let layouts = Layout::detect(keys.iter());
 
     let mut findings = ObjectFindings::default();
-    let (mut doubt, mut is_queue_lost) = (None, false);
+    let mut doubt = None;
+    let mut is_queue_lost = false;
     for root in roots {
         let Some(layout) = layouts.iter().find(|layout| layout.roots.root == *root) else {
             return Ok(StoreCheck::Incomplete(format!("etcd has no Milvus at `{}`", eyrie_text::printable(root))));

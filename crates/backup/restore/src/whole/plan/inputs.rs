@@ -67,7 +67,8 @@ impl<'a> PlanInputs<'a> {
 
     /// Whether the catalog knows of no damage, and has all objects of this revision and of the newest one of its timeline.
     pub(super) fn is_archive_complete(&self) -> bool {
-        let (catalog, line) = (self.catalog, self.timeline());
+        let catalog = self.catalog;
+        let line = self.timeline();
         let mut revisions = line.newest_revision().into_iter().chain([self.chosen.revision]);
         let is_intact = catalog.damaged().next().is_none() && catalog.lost_records().next().is_none();
         is_intact && revisions.all(|revision| catalog.lack(line, revision).is_none())

@@ -31,7 +31,8 @@ pub(super) async fn restrict_users(inputs: &PlanInputs<'_>, buckets: &mut System
     let Some(other) = other_snapshot(catalog, inputs.timeline(), request.point.at(), &point.full, at) else {
         return remarks;
     };
-    let (revision, at_ms) = (other.taken.revision, other.taken.taken_at_ms);
+    let revision = other.taken.revision;
+    let at_ms = other.taken.taken_at_ms;
 
     let own = buckets.users();
     let others = match read_users(inputs, other).await {

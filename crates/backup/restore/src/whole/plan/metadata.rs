@@ -65,7 +65,9 @@ pub(super) fn stored_bytes(point: &RecoveryPoint) -> u64 {
 async fn read_all(point: &HeldPoint, scratch: &Path) -> Result<Metadata> {
     let taken = &point.full.taken;
     let file = point.files().read_unchecked_snapshot(taken, scratch).await?;
-    let (full, name, scratch) = (taken.clone(), taken.stored.path.clone(), scratch.to_path_buf());
+    let full = taken.clone();
+    let name = taken.stored.path.clone();
+    let scratch = scratch.to_path_buf();
     let (mut history, buckets) = tokio::task::spawn_blocking(move || {
         let loaded = load(&file, &full, &scratch);
         // deleting a large file is slow, and nothing needs to wait for it

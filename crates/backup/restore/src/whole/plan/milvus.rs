@@ -156,7 +156,8 @@ pub(super) fn other_root(found: &[MilvusInstance], index: &Index) -> Option<Obje
 /// If metadata is not understood or objects lay elsewhere, these are all that the archive has for the revision.
 pub(super) fn wanted(found: &[MilvusInstance], archived: &ArchivedObjects<'_>) -> Result<(WantedObjects, Owners)> {
     let index = &archived.index;
-    let (mut wanted, mut owners) = (WantedObjects::new(), Owners::default());
+    let mut wanted = WantedObjects::new();
+    let mut owners = Owners::default();
     let mut add = |path: SourcePath, object: WantedObject| match wanted.get_mut(&path) {
         Some(known) if known.is_required && !object.is_required || object.is_replaced => {}
         Some(known) => *known = object,

@@ -65,7 +65,8 @@ impl ObjectTarget {
 
     /// The plan for this target without any object.
     pub(super) fn describe(&self) -> ObjectsPlan {
-        let (to, server) = (self.bucket.to_string(), self.bucket.server());
+        let to = self.bucket.to_string();
+        let server = self.bucket.server();
         ObjectsPlan { to, server, prefix: self.at.prefix(), ..ObjectsPlan::default() }
     }
 
@@ -166,7 +167,8 @@ mod tests {
 
     #[test]
     fn names_move_with_their_root_and_back() {
-        let (files, folder) = (ObjectRoot::bucket("files"), ObjectRoot::folder("/data"));
+        let files = ObjectRoot::bucket("files");
+        let folder = ObjectRoot::folder("/data");
         let other = ObjectRoot::bucket("x/y");
         let cases = [
             (&files, None, "files/insert_log/1", "files/insert_log/1"),
@@ -176,7 +178,8 @@ mod tests {
             (&folder, Some(&other), "insert_log/1", "x/y/insert_log/1"),
         ];
         for (from, at, source, name) in cases {
-            let (from, at) = (Some(from.clone()), at.cloned());
+            let from = Some(from.clone());
+            let at = at.cloned();
             let to = ObjectsTarget { bucket: Bucket::memory(), at, from, into_existing: false };
             let target = ObjectTarget::new(&to, || ObjectRoot::bucket(""));
             assert_eq!(target.name(&SourcePath::new(source).unwrap()), name);

@@ -108,7 +108,8 @@ fn place_second_names(
 }
 
 fn note_both_names(folder: &str, subfolder: &str) -> String {
-    let (folder, subfolder) = (printable(folder), printable(subfolder.trim_end_matches('/')));
+    let folder = printable(folder);
+    let subfolder = printable(subfolder.trim_end_matches('/'));
     format!(
         "the backup has found rows in the subfolder {subfolder}, so their files are restored both there and to \
          their usual place. If Milvus's localStorage.path is /{subfolder}, Milvus refuses to start on these \

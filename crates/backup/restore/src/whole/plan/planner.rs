@@ -124,7 +124,8 @@ pub(super) async fn make_plan(
 }
 
 fn measure_rpo(inputs: &PlanInputs<'_>, keys: &LiveKeys) -> Rpo {
-    let (line, revision) = (inputs.timeline(), inputs.chosen.revision);
+    let line = inputs.timeline();
+    let revision = inputs.chosen.revision;
     let metadata_ms = rpo::metadata_age_ms(inputs.catalog, line, revision, inputs.at_ms, UnixMillis::now());
     let mut rpo = Rpo::of(keys.pairs(), metadata_ms);
     rpo.adopt_verdict(inputs.catalog, line, revision);

@@ -305,7 +305,8 @@ async fn find_consistent_point(
     newest: &Metadata,
 ) -> Result<Option<(HeldPoint, Metadata, String)>> {
     let Some(revision) = consistent_revision(inputs, queue, &newest.keys).await? else { return Ok(None) };
-    let (at, timeline) = (PointInTime::Revision(revision), Some(inputs.point.timeline));
+    let at = PointInTime::Revision(revision);
+    let timeline = Some(inputs.point.timeline);
     let scope = if inputs.point.lacks.is_some() && inputs.request.partial { Scope::Partial } else { Scope::Everything };
     let Ok(point) = inputs.archive.choose(inputs.catalog, RestoreRequest { at, timeline, scope }).await else {
         return Ok(None);

@@ -40,7 +40,9 @@ impl ReplicaPlan<'_> {
     }
 
     fn offer(&self, article: &str) -> String {
-        let (place, revision, at_ms) = (self.place, self.plan.plan.revision, self.plan.plan.at_ms);
+        let place = self.place;
+        let revision = self.plan.plan.revision;
+        let at_ms = self.plan.plan.at_ms;
         format!(
             "{article} archive is damaged. Its replica in {place} is behind, but has revision {revision} ({at_ms}). \
              To restore from the replica, pass --replica with its name"
@@ -54,7 +56,8 @@ impl ReplicaPlan<'_> {
         let newest = line.newest_revision().filter(|newest| is_latest && (line.id, *newest) > self.plan.position());
 
         let Self { plan: mut prepared, place, .. } = self;
-        let (chosen, warnings) = (prepared.plan.revision, &mut prepared.plan.warnings);
+        let chosen = prepared.plan.revision;
+        let warnings = &mut prepared.plan.warnings;
         if let Some(newest) = newest {
             warnings.retain(|warning| !matches!(warning, Warning::NotNewest { .. }));
             let verdict = Box::new(own.verdict(line, newest));

@@ -110,7 +110,8 @@ pub(super) async fn plan_replay(
     context: &mut StepContext,
 ) -> Result<(PlannedReplay, Remarks)> {
     let mut remarks = Remarks::default();
-    let (request, line) = (inputs.request, inputs.timeline());
+    let request = inputs.request;
+    let line = inputs.timeline();
     if let Some(keys) = request.changes.as_ref().and_then(|changes| changes.replay_keys.clone()) {
         return Ok((PlannedReplay { rows: None, keys: Some(keys) }, remarks));
     }

@@ -51,7 +51,8 @@ impl<'a> ContentCheck<'a> {
 
     /// Reads the object unless a proof makes that needless.
     pub(super) async fn compare(&self, entry: &Entry, existing: &ListedFile) -> Result<Sameness> {
-        let (bucket, name) = (&self.target.bucket, self.target.name(&entry.source));
+        let bucket = &self.target.bucket;
+        let name = self.target.name(&entry.source);
         let is_large = entry.len >= PROVEN_BY_REQUEST_LEN_MIN;
         let current = || prove_current(bucket, &name, entry.len, entry.hash);
 

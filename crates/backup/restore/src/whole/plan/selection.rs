@@ -35,7 +35,8 @@ pub(super) struct Selection {
 /// Selects the Milvus instances and the objects to restore.
 pub(super) async fn select(inputs: &PlanInputs<'_>, keys: &LiveKeys) -> Result<(Selection, Remarks)> {
     let mut remarks = Remarks::default();
-    let (request, timeline) = (inputs.request, inputs.timeline());
+    let request = inputs.request;
+    let timeline = inputs.timeline();
     if matches!(request.objects, ObjectMode::Unspecified) && timeline.source.objects {
         let cause = "this archive contains objects, but no target bucket was given";
         return Err(Error::new(ErrorKind::Request, cause)

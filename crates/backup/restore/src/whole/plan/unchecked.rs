@@ -30,10 +30,12 @@ pub(super) async fn select_unchecked(
         return Ok(None);
     }
 
-    let (line, lookup) = (inputs.timeline(), inputs.archive.open_lookup(inputs.catalog));
+    let line = inputs.timeline();
+    let lookup = inputs.archive.open_lookup(inputs.catalog);
     let guesses = if to.from.is_some() { &[""][..] } else { &[ROOT_DEFAULT, ""] };
     for guess in guesses {
-        let (target, mut notes) = (ObjectTarget::new(to, || ObjectRoot::bucket(guess)), Vec::new());
+        let target = ObjectTarget::new(to, || ObjectRoot::bucket(guess));
+        let mut notes = Vec::new();
         let found = milvus::read(keys, line, layouts.to_vec(), Some(&target.from), &mut notes);
         if found.iter().any(needs_index) {
             return Ok(None);
@@ -76,8 +78,10 @@ async fn look_up_sample(
     lookup: &Lookup,
     found: &[MilvusInstance],
 ) -> Result<Option<(u64, Vec<Entry>)>> {
-    let (timeline, revision) = (inputs.point.timeline, inputs.chosen.revision);
-    let (mut required, mut entries) = (0, Vec::new());
+    let timeline = inputs.point.timeline;
+    let revision = inputs.chosen.revision;
+    let mut required = 0;
+    let mut entries = Vec::new();
     for references in found.iter().filter_map(|instance| instance.references.as_ref()) {
         let (count, sample) = references.sample(OPEN_SAMPLED_OBJECTS);
         required += count;

@@ -305,7 +305,8 @@ impl RowSource<'_> {
 
         let later_rows: u64 = rows.left_out.later_rows.values().sum();
         if later_rows > 0 {
-            let (revision, at_ms) = (self.point.revision, self.at_ms);
+            let revision = self.point.revision;
+            let at_ms = self.at_ms;
             rows.warnings.push(RowWarning::LaterSchema { rows: later_rows, revision, at_ms });
         }
         if unknown > 0 {

@@ -171,7 +171,8 @@ impl fmt::Display for RowsPlan {
             writeln!(f, "    the queue's current folders are renamed to *.before-restore-*")?;
         }
         for ReplayedCollection { collection, rows, .. } in collections.iter().take(NAMES_SHOWN_MAX) {
-            let (inserts, deletes) = (plural(rows.inserts, "insert"), plural(rows.deletes, "delete"));
+            let inserts = plural(rows.inserts, "insert");
+            let deletes = plural(rows.deletes, "delete");
             writeln!(f, "    {}: {inserts}, {deletes}", printable(collection))?;
         }
         match collections.len().saturating_sub(NAMES_SHOWN_MAX) {

@@ -310,7 +310,8 @@ impl Surveyor<'_> {
         // one whose secrets cannot be read may be intact
         let Some(config) = &invocation.source else { return !invocation.has_source };
         let read = async {
-            let (source, mut census) = (Source::connect(config).await?, Census::default());
+            let source = Source::connect(config).await?;
+            let mut census = Census::default();
             for prefix in LogPositions::prefixes(self.roots) {
                 source.pairs_now(prefix.as_bytes(), |pair| census.put(&pair.key, &pair.value)).await?;
             }
@@ -370,7 +371,8 @@ fn warn_of_unreadable(queue: QueueConfig, error: Error, warnings: &mut Vec<Warni
 
 /// Compares a queue with the checkpoints.
 pub(super) async fn examine(old: &OldQueue, positions: &LogPositions) -> eyrie_milvus_queues::Result<QueueContent> {
-    let (queue, kind) = (Queue::new(&old.config, old.bucket.clone())?, old.config.kind());
+    let queue = Queue::new(&old.config, old.bucket.clone())?;
+    let kind = old.config.kind();
     if queue.is_empty(&list_used_channels(positions, kind)).await? {
         return Ok(QueueContent::Nothing);
     }

@@ -120,9 +120,11 @@ impl RowPlanner<'_> {
         needs.longer_retention = preparations.iter().any(|one| matches!(one, Preparation::SetsRetention { .. }));
         warnings.extend(preparations.into_iter().map(QueueWarning::Prepared).map(Warning::Queue));
 
-        let (kind, mut added) = (config.kind(), self.list_new_segments(&archived)?);
+        let kind = config.kind();
+        let mut added = self.list_new_segments(&archived)?;
         let last_log_id = channels.iter().filter_map(|channel| channel.log_id).max().unwrap_or(0);
-        let (keys, queue) = (ReplayKeys::new(self.roots, Some(kind), &[]), queue.with_needs(needs));
+        let keys = ReplayKeys::new(self.roots, Some(kind), &[]);
+        let queue = queue.with_needs(needs);
         let woodpecker_prefix = self.find_woodpecker_prefix();
         let mut prepared = PreparedRows { archived, config, keys, queue, channels, moves_aside, woodpecker_prefix };
         if kind.has_keys() || present == PresentMessages::Continue {
@@ -213,7 +215,8 @@ impl RowPlanner<'_> {
         channels: &mut Vec<Channel>,
         used_log_id: u64,
     ) -> Result<Option<Warning>> {
-        let (mut next, mut last_used) = (channels.clone(), None);
+        let mut next = channels.clone();
+        let mut last_used = None;
         for first_id in (used_log_id + 1..used_log_id + LOG_IDS_PER_TIMELINE).step_by(LOG_IDS_PER_RESTORE as usize) {
             if queue.is_empty(&next).await.map_err(Error::refusal)? {
                 break;

@@ -73,7 +73,8 @@ mod tests {
 
     #[test]
     fn the_keys_of_a_new_woodpecker_move_with_the_root() {
-        let (old, new) = (Roots::new("old"), Roots::new("new"));
+        let old = Roots::new("old");
+        let new = Roots::new("new");
         let added = [(Key::Woodpecker("logs/dml_0".into()), Vec::new())];
         let keys = ReplayKeys::new(&old.clone().with_woodpecker_setting("own"), Some(QueueKind::Woodpecker), &added);
 

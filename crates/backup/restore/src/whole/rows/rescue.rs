@@ -112,7 +112,8 @@ impl Rescue<'_> {
 
     /// As [`scan_channel`], for all of these channels.
     async fn scan(&self, channels: &[Channel], since_ms: UnixMillis) -> Result<(Option<HybridTs>, u64)> {
-        let (mut newest, mut rows) = (None::<HybridTs>, 0u64);
+        let mut newest = None::<HybridTs>;
+        let mut rows = 0u64;
         let mut readers = self.queue.readers();
         for group in channels.chunks(readers.len()) {
             let mut scans = Vec::new();
@@ -239,7 +240,8 @@ async fn scan_channel(mut probe: Probe<'_>, since_ms: UnixMillis) -> Result<(Opt
         kind @ (QueueKind::Kafka | QueueKind::Pulsar | QueueKind::Woodpecker) => kind.start().to_vec(),
     };
 
-    let (mut newest, mut count) = (None::<HybridTs>, 0u64);
+    let mut newest = None::<HybridTs>;
+    let mut count = 0u64;
     let visit = |message: &LogMessage<'_>| {
         if message.body != Body::Tick {
             newest = newest.max(Some(message.time));

@@ -103,13 +103,16 @@ fn begin(channels: &[&str]) -> LogState {
 }
 
 fn round(began_ms: i64) -> Round {
-    let (began_ms, clock_ms, checkpoint_ms) = (UnixMillis(began_ms), UnixMillis(4000), UnixMillis(1000));
+    let began_ms = UnixMillis(began_ms);
+    let clock_ms = UnixMillis(4000);
+    let checkpoint_ms = UnixMillis(1000);
     Round { began_ms, revision: Revision(10), clock_ms, channels_at: Revision(8), checkpoint_ms }
 }
 
 /// An insert or delete has seven rows.
 fn message(id: u64, kind: u64, at_ms: u64) -> Message {
-    let (mut base, mut payload) = (Vec::new(), Vec::new());
+    let mut base = Vec::new();
+    let mut payload = Vec::new();
     uint64::encode(1, &kind, &mut base);
     uint64::encode(3, &(at_ms << 18), &mut base);
     encode_bytes::encode(1, &base, &mut payload);

@@ -55,7 +55,8 @@ impl Folder {
         if let Some(why) = no_path(key.as_str()) {
             return Err(StoreError::config(format!("a folder cannot store this name: {why}")));
         }
-        let (root, key) = (self.root.clone(), key.clone());
+        let root = self.root.clone();
+        let key = key.clone();
         blocking(move || work(&root, &key)).await
     }
 }

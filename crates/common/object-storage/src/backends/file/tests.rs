@@ -18,7 +18,8 @@ fn folder() -> (tempfile::TempDir, Bucket) {
 async fn reads_that_bypass_the_page_cache_return_any_range() {
     let dir = tempfile::tempdir().unwrap();
     let config = BucketConfig { bypass_page_cache: true, ..BucketConfig::new(BucketUrl::File(dir.path().into())) };
-    let (bucket, len) = (Bucket::open(&config).unwrap(), (3 << 20) + 777);
+    let bucket = Bucket::open(&config).unwrap();
+    let len = (3 << 20) + 777;
     let content: Vec<u8> = (0..len).map(|at| (at % 251) as u8).collect();
     std::fs::write(dir.path().join("large"), &content).unwrap();
     let file = std::fs::File::open(dir.path().join("large")).unwrap();

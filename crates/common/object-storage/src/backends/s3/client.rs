@@ -113,7 +113,8 @@ impl Client {
         let (place, region) = BucketAddress::of(config, bucket, |name| std::env::var(name).ok());
         let identity = aws::identity(config, &http, env)?;
         let region = RwLock::new(region.unwrap_or_else(|| "us-east-1".into()));
-        let (is_minio, ignores_crc) = (AtomicBool::new(false), AtomicBool::new(false));
+        let is_minio = AtomicBool::new(false);
+        let ignores_crc = AtomicBool::new(false);
         Ok(Self(Arc::new(Shared { http, link: Link::of(config), place, region, identity, is_minio, ignores_crc })))
     }
 
@@ -147,7 +148,8 @@ impl Client {
             return Err(StoreError::config(why).into());
         }
         let mut credential = self.0.identity.credential().await?;
-        let (mut has_renewed, mut has_moved) = (false, false);
+        let mut has_renewed = false;
+        let mut has_moved = false;
         loop {
             let region = self.region();
             let response = self.exchange(call, &region, &credential).await?;
@@ -180,7 +182,8 @@ impl Client {
     /// See [`Client::send`].
     pub(super) async fn text(&self, call: &Call<'_>) -> Result<String, Failure> {
         let response = self.send(call).await?;
-        let (status, headers) = (response.status(), response.headers().clone());
+        let status = response.status();
+        let headers = response.headers().clone();
         let text = self.body(response).await?;
         let refusal = ErrorResponse::read(status.as_u16(), &headers, &text);
         if refusal.code.is_empty() { Ok(text) } else { Err(Failure::Refused(refusal)) }
@@ -213,7 +216,8 @@ impl Client {
 
     /// Reads an error response. Responses to HEAD have no body, so only the status is known.
     async fn refusal(&self, response: Response) -> Result<ErrorResponse, StoreError> {
-        let (status, headers) = (response.status(), response.headers().clone());
+        let status = response.status();
+        let headers = response.headers().clone();
         let body = self.body(response).await?;
         let mut refusal = ErrorResponse::read(status.as_u16(), &headers, &body);
         if status.is_redirection() && refusal.region.is_none() {

@@ -212,8 +212,11 @@ fn refuse_change() -> StoreError {
 type VersionsPage = (Vec<Version>, Option<(String, String)>);
 
 fn parse_page(text: &str) -> Result<VersionsPage, StoreError> {
-    let (mut versions, mut version, mut next) = (Vec::new(), Version::default(), (String::new(), String::new()));
-    let (mut is_escaped, mut is_cut) = (false, false);
+    let mut versions = Vec::new();
+    let mut version = Version::default();
+    let mut next = (String::new(), String::new());
+    let mut is_escaped = false;
+    let mut is_cut = false;
     xml::read(text, "ListVersionsResult", |element| match (element.parent, element.name) {
         ("Version" | "DeleteMarker", "Key") => version.key = element.text,
         ("Version" | "DeleteMarker", "VersionId") => version.id = element.text,

@@ -53,7 +53,8 @@ impl BucketAddress {
     /// The URL of an object, or of the bucket if `key` is empty.
     pub(super) fn address(&self, region: &str, key: &str, query: &[(&str, &str)]) -> String {
         let server = self.server(region);
-        let (is_bucket, key) = (key.is_empty(), utf8_percent_encode(key, PATH));
+        let is_bucket = key.is_empty();
+        let key = utf8_percent_encode(key, PATH);
         let mut address = match (self.path_style, server.split_once("://")) {
             (false, Some((scheme, host))) => format!("{scheme}://{}.{host}/{key}", self.bucket),
             _ => format!("{server}/{}{}{key}", self.bucket, if is_bucket { "" } else { "/" }),

@@ -189,8 +189,12 @@ impl Page {
     /// # Errors
     /// If the text is not a complete listing.
     pub(super) fn read(text: &str) -> Result<Self, StoreError> {
-        let (mut page, mut key, mut stat) = (Self::default(), String::new(), Stat::default());
-        let (mut is_escaped, mut is_cut, mut wrong) = (false, false, None);
+        let mut page = Self::default();
+        let mut key = String::new();
+        let mut stat = Stat::default();
+        let mut is_escaped = false;
+        let mut is_cut = false;
+        let mut wrong = None;
         xml::read(text, "ListBucketResult", |element| match (element.parent, element.name) {
             ("Contents", "Key") => key = element.text,
             ("Contents", "ETag") => stat.etag = Some(element.text),

@@ -312,7 +312,10 @@ impl Store {
             .objects
             .iter()
             .filter_map(|(path, object)| Some((path.strip_prefix(bucket)?.strip_prefix('/')?, object)));
-        let (mut text, mut folders, mut count, mut last) = (String::new(), Vec::new(), 0, "");
+        let mut text = String::new();
+        let mut folders = Vec::new();
+        let mut count = 0;
+        let mut last = "";
         let mut is_cut = false;
         for (name, (body, etag)) in names.filter(|(name, _)| name.starts_with(prefix) && *name > after) {
             if query.contains_key("delimiter")

@@ -64,7 +64,8 @@ impl S3 {
             access_key: aws::name_identity(config)?,
         };
         let attempts = Attempts::of(config);
-        let (copy_whole_max, copy_part) = (SERVER_COPY_BYTES_MAX, SERVER_COPY_PART_BYTES);
+        let copy_whole_max = SERVER_COPY_BYTES_MAX;
+        let copy_part = SERVER_COPY_PART_BYTES;
         Ok(Self { client, store, config: config.clone(), attempts, copy_whole_max, copy_part, start_after: None })
     }
 
@@ -138,7 +139,8 @@ pub(super) async fn read_version(
         response => response?,
     };
 
-    let (stat, server) = (stat(response.headers())?, client.server());
+    let stat = stat(response.headers())?;
+    let server = client.server();
     if !has_range(response.status().as_u16(), response.headers(), range.within(stat.len), stat.len) {
         return Err(StoreError::config("the object store does not support range requests"));
     }

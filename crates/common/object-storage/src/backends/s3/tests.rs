@@ -73,7 +73,8 @@ async fn a_listing_in_ranges_begins_each_at_its_bound() {
     }
 
     let expected = ["b", "d"].into_iter().flat_map(|name| std::iter::repeat_n(name.to_owned(), LISTED_RANGE_LEN));
-    let (bounds, before) = (ListingBounds::among(expected), server.requests());
+    let bounds = ListingBounds::among(expected);
+    let before = server.requests();
     let listed: Vec<String> = bucket.list_ahead("", &bounds).map_ok(|entry| entry.key).try_collect().await.unwrap();
     assert_eq!(listed, names);
     assert_eq!(server.requests() - before, 3, "one page for each range");
@@ -204,7 +205,8 @@ async fn what_the_store_may_not_copy_is_streamed() {
 #[tokio::test]
 async fn a_source_that_was_replaced_is_not_copied_as_if_it_were_the_same() {
     let (server, bucket) = start(Quirks::default()).await;
-    let (from, to) = (Key::raw("large").unwrap(), Key::raw("copy").unwrap());
+    let from = Key::raw("large").unwrap();
+    let to = Key::raw("copy").unwrap();
     for copy_whole_max in [u64::MAX, 1] {
         bucket.put("large", "as it was").await.unwrap();
         let s3 = S3::new(&config(&server, "s3://birds"), "birds").unwrap().with_copies_in_parts(copy_whole_max, 5);

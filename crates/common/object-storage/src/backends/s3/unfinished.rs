@@ -46,7 +46,10 @@ async fn uploads_page(
     }
     let text = client.text(&call).await?;
 
-    let (mut names, mut name, mut next, mut is_cut) = (Vec::new(), UploadName::default(), UploadName::default(), false);
+    let mut names = Vec::new();
+    let mut name = UploadName::default();
+    let mut next = UploadName::default();
+    let mut is_cut = false;
     let read = xml::read(&text, "ListMultipartUploadsResult", |element| match (element.parent, element.name) {
         ("Upload", "Key") => name.0 = element.text,
         ("Upload", "UploadId") => name.1 = element.text,
@@ -70,7 +73,9 @@ async fn parts_page(
     call.query.extend(after.as_deref().map(|part| ("part-number-marker", part)));
     let text = client.text(&call).await?;
 
-    let (mut sizes, mut next, mut is_cut) = (Vec::new(), String::new(), false);
+    let mut sizes = Vec::new();
+    let mut next = String::new();
+    let mut is_cut = false;
     let mut take = |element: xml::Element<'_>| match (element.parent, element.name) {
         ("Part", "Size") => sizes.push(element.text.trim().parse::<u64>()),
         (_, "NextPartNumberMarker") => next = element.text,

@@ -171,7 +171,10 @@ impl Parts for Upload {
             self.wait().await?;
         }
         self.begun += 1;
-        let (client, key, id, number) = (self.client.clone(), self.key.clone(), self.id.clone(), self.begun);
+        let client = self.client.clone();
+        let key = self.key.clone();
+        let id = self.id.clone();
+        let number = self.begun;
         let attempts = self.attempts.sending(part.len());
         let spare = SparePart::try_take();
         let has_spare = spare.is_some();

@@ -133,7 +133,8 @@ impl<'a> Claims<'a> {
     /// Writes a claim. The names sort by time, as far as the writers' clocks agree, but any order is correct.
     async fn claim(&mut self) -> Result<()> {
         let name = format!("{:015}-{}", UnixMillis::now().unsigned(), ids::random_hex(8));
-        let (since, text) = (Instant::now(), Bytes::from(ids::writer_id().to_string()));
+        let since = Instant::now();
+        let text = Bytes::from(ids::writer_id().to_string());
         let key = self.key(&name);
         let put = || self.bucket.shared.body.put(&key, text.clone());
         self.bucket.attempts(Action::Create, key.as_str(), put).await?;
@@ -153,7 +154,8 @@ impl<'a> Claims<'a> {
     async fn others(&mut self) -> Result<Others> {
         let mut listed = self.list().await?;
         if let Some(own) = &self.own {
-            let (own, began) = (own.name.clone(), Instant::now());
+            let own = own.name.clone();
+            let began = Instant::now();
             let mut late = false;
             while !listed.iter().any(|(name, _)| *name == own) {
                 if began.elapsed() >= LISTING_LAG_MAX {

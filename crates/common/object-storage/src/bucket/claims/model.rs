@@ -238,7 +238,9 @@ fn valid(claim: Claim) -> Option<u8> {
 fn explore(rules: Rules) -> usize {
     let first = World::new(rules);
     let mut known: HashMap<World, usize> = HashMap::from([(first.clone(), 0)]);
-    let (mut open, mut before, mut over) = (vec![first], vec![Vec::new()], Vec::new());
+    let mut open = vec![first];
+    let mut before = vec![Vec::new()];
+    let mut over = Vec::new();
     while let Some(world) = open.pop() {
         let at = known[&world];
         world.check();

@@ -210,7 +210,8 @@ impl<'b> Cursor<'b> {
     fn event(&mut self) -> Result<Event<'b>, Error> {
         let (kind, len) = self.header()?;
         let rest = len.checked_sub(HEADER_LEN + TIMES_LEN).ok_or(Error::binlog("an event is too short"))?;
-        let (from, to) = (self.u64()?, self.u64()?);
+        let from = self.u64()?;
+        let to = self.u64()?;
         let payload = self.take(rest)?;
         let kind = match kind {
             1 => EventKind::Insert,

@@ -159,7 +159,9 @@ fn bare_schema(version: i32) -> serde_json::Value {
     };
     let array = |of: serde_json::Value| json!({ "type": "array", "items": of });
     let map = |of: serde_json::Value| json!({ "type": "map", "values": of });
-    let (text, long, texts) = (json!("string"), json!("long"), array(json!("string")));
+    let text = json!("string");
+    let long = json!("long");
+    let texts = array(json!("string"));
     let more = if version < 4 { ("metadata", json!("bytes")) } else { ("properties", map(text.clone())) };
     let file = [("path", text.clone()), ("start_index", long.clone()), ("end_index", long.clone()), more];
     let group = [("columns", texts.clone()), ("files", array(record("File", &file))), ("format", text.clone())];

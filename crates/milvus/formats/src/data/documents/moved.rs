@@ -165,8 +165,10 @@ mod tests {
 
     #[test]
     fn the_folder_of_a_segment_follows_its_files() {
-        let (local, files) = (ObjectRoot::folder("/data"), ObjectRoot::bucket("files"));
-        let (unknown, new_folder) = (ObjectRoot::bucket(""), ObjectRoot::folder("/new"));
+        let local = ObjectRoot::folder("/data");
+        let files = ObjectRoot::bucket("files");
+        let unknown = ObjectRoot::bucket("");
+        let new_folder = ObjectRoot::folder("/new");
         for (version, old, from, to, new) in [
             (1, "/data/insert_log/1/2/3", &local, &files, Some("files/insert_log/1/2/3")),
             (1, "own/insert_log/1/2/3", &local, &files, Some("files/own/insert_log/1/2/3")),
@@ -181,7 +183,8 @@ mod tests {
 
     #[test]
     fn what_is_no_file_of_a_snapshot_is_an_error() {
-        let (from, to) = (ObjectRoot::bucket("files"), ObjectRoot::bucket("other"));
+        let from = ObjectRoot::bucket("files");
+        let to = ObjectRoot::bucket("other");
         for bytes in [&b""[..], b"{\"a", b"{\"a\":}", b"\"a\" \"b\""] {
             assert!(SnapshotPart::Description.moved(bytes, &from, &to).is_err(), "{bytes:?}");
         }

@@ -180,7 +180,8 @@ fn find_unconvertible_field(schema: &CollectionSchema, folder: &SegmentFolder) -
     computable.retain(|terms| is_stored(terms.text_id) && terms.selector_id.is_none_or(is_stored));
 
     schema.list_stored_fields().into_iter().find_map(|field| {
-        let (id, name) = (field.field_id, &field.name);
+        let id = field.field_id;
+        let name = &field.name;
         if let Err(error) = locate_values(&field) {
             Some(error.to_string())
         } else if is_stored(id) || field.nullable || field.is_dynamic || computable.iter().any(|terms| terms.id == id) {

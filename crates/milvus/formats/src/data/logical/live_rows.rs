@@ -150,7 +150,8 @@ impl LiveRows {
 
     /// Makes the rows at these positions count as not live.
     pub fn leave_out(&mut self, unwanted: &Rows) {
-        let (earlier, count) = (std::mem::take(&mut self.rows), self.all());
+        let earlier = std::mem::take(&mut self.rows);
+        let count = self.all();
         self.alive = 0;
         for position in (0..count).filter(|position| earlier.has(*position) && !unwanted.has(*position)) {
             self.rows.add(position);

@@ -50,7 +50,8 @@ impl MetaFiles {
     pub fn of(info: &BackupInfo) -> MetaFiles {
         let mut backup = info.clone();
         let mut collections = std::mem::take(&mut backup.collection_backups);
-        let (mut partitions, mut segments) = (Vec::new(), Vec::new());
+        let mut partitions = Vec::new();
+        let mut segments = Vec::new();
         for collection in &mut collections {
             for partition in &mut collection.partition_backups {
                 segments.append(&mut partition.segment_backups);

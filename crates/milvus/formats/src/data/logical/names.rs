@@ -215,7 +215,8 @@ fn rule(piece: &str) -> Result<Rename, Error> {
         Error::new(ErrorKind::Name, format!("`{piece}` is not valid in --rename: use {forms}"))
     };
     let (old, new) = piece.split_once(':').ok_or_else(wrong)?;
-    let (old, new) = (CollectionName::parse(old.trim()), CollectionName::parse(new.trim()));
+    let old = CollectionName::parse(old.trim());
+    let new = CollectionName::parse(new.trim());
     match (old.name.as_str(), new.name.as_str()) {
         ("*", "*") => Ok(Rename::Database(old.database, new.database)),
         ("*" | "", _) | (_, "*" | "") => Err(wrong()),

@@ -233,8 +233,8 @@ pub fn remove_incomplete(
     let mut removed = Removed::default();
     let mut keep = |segment: &mut SegmentBackup| {
         let fault = metadata_fault(&without_segments, segment, release);
-        let (missing_inserts, missing_deltas) =
-            (resolve(segment, LogKind::Insert, find), resolve(segment, LogKind::Delta, find));
+        let missing_inserts = resolve(segment, LogKind::Insert, find);
+        let missing_deltas = resolve(segment, LogKind::Delta, find);
         let has_all_rows = fault.is_none() && missing_inserts.is_empty();
         if has_all_rows {
             // The binlogs can be read, so they stay although the segment counts further rows.

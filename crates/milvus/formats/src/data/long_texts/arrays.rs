@@ -109,7 +109,8 @@ impl<'b> Arrays<'b> {
             }
             ("vortex.constant", 0, [scalar]) => vec![read_scalar(scalar)?; count as usize],
             ("vortex.sequence", 0, []) => {
-                let (first, step) = (read_scalar(array.message(1))?, read_scalar(array.message(2))?);
+                let first = read_scalar(array.message(1))?;
+                let step = read_scalar(array.message(2))?;
                 (0..count).map(|index| first.wrapping_add(index.wrapping_mul(step))).collect()
             }
             ("fastlanes.for", 1, []) => {
@@ -117,7 +118,8 @@ impl<'b> Arrays<'b> {
                 self.read_child(&array, 0, width, count)?.into_iter().map(|rest| least.wrapping_add(rest)).collect()
             }
             ("fastlanes.bitpacked", 0 | 2 | 3, [packed]) => {
-                let (bits, first) = (array.number(1), array.number(2));
+                let bits = array.number(1);
+                let first = array.number(2);
                 if bits > 8 * width || first >= BLOCK_LEN {
                     return Err(DAMAGED);
                 }
@@ -161,7 +163,8 @@ impl<'b> Arrays<'b> {
 
     /// The children are the end and the value of each run.
     fn expand_runs(&self, array: &Array<'b>, width: u64, count: u64) -> Result<Vec<u64>, Error> {
-        let (runs, first) = (array.number(2), array.number(3));
+        let runs = array.number(2);
+        let first = array.number(3);
         let ends = self.read_child(array, 0, array.width(1)?, runs)?;
 
         let mut numbers = Vec::new();
@@ -254,14 +257,16 @@ fn read_scalar(scalar: &[u8]) -> Result<u64, Error> {
 /// other with `bits` bits from the top of a column to its bottom.
 fn unpack(packed: &[u8], width: u64, bits: u64, index: u64) -> Result<u64, Error> {
     let block = cut(packed, index / BLOCK_LEN * 128 * bits, 128 * bits)?;
-    let (word_bits, index) = (8 * width, index % BLOCK_LEN);
+    let word_bits = 8 * width;
+    let index = index % BLOCK_LEN;
     let columns = BLOCK_LEN / word_bits;
     let column = index % columns;
     let place = GROUP_ORDER[((index % 128 - column) / 16) as usize] * 8 + index / 128;
 
     let mut number = 0;
     for bit in 0..bits {
-        let (row, shift) = ((place * bits + bit) / word_bits, (place * bits + bit) % word_bits);
+        let row = (place * bits + bit) / word_bits;
+        let shift = (place * bits + bit) % word_bits;
         number |= ((read_number(block, (row * columns + column) * width, width)? >> shift) & 1) << bit;
     }
     Ok(number)

@@ -201,7 +201,8 @@ impl Schema {
             let name = if only || *id == seen.collection + 1 { "_default".into() } else { format!("partition_{id}") };
             Partition { id: *id, name }
         });
-        let (fields, partitions) = (fields.collect(), partitions.collect());
+        let fields = fields.collect();
+        let partitions = partitions.collect();
         let mut schema =
             Schema { collection: Some(seen.collection), shards: 1, fields, partitions, ..Schema::default() };
         schema.guess_functions(seen);

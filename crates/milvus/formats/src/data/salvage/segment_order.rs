@@ -51,7 +51,9 @@ impl SegmentOrder {
             .collect();
         let place = |segment: usize, free: u64| (free, Reverse(rows[segment]), Reverse(segment));
         let mut heap: BinaryHeap<_> = (0..rows.len()).map(|segment| place(segment, free[segment])).collect();
-        let (mut ranks, mut taken_by, mut next) = (vec![None; rows.len()], vec![None; sets.len()], 0);
+        let mut ranks = vec![None; rows.len()];
+        let mut taken_by = vec![None; sets.len()];
+        let mut next = 0;
         while let Some((was, _, Reverse(segment))) = heap.pop() {
             if was != free[segment] {
                 // Other segments covered some of its rows in the meantime, so insert it again with the current count.

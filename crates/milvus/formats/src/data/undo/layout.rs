@@ -104,7 +104,8 @@ impl RowLayout {
     pub fn are_similar(&self, mut one: &[u8], mut other: &[u8]) -> bool {
         self.fields[self.written_count..].iter().all(|field| {
             let read = |rest: &mut &[u8]| read_numbers(field, take_value(rest).ok().flatten().unwrap_or_default());
-            let (one, other) = (read(&mut one), read(&mut other));
+            let one = read(&mut one);
+            let other = read(&mut other);
 
             let distance: f64 = one.iter().zip(&other).map(|(one, other)| (one - other).powi(2)).sum();
             let length: f64 = one.iter().map(|number| number.powi(2)).sum();

@@ -112,7 +112,8 @@ impl<'m> LogMessage<'m> {
 
     /// The payload of the tick with which a restore ends a channel.
     pub fn encode_closing_tick(time: HybridTs) -> Vec<u8> {
-        let (mut base, mut payload) = (Vec::new(), Vec::new());
+        let mut base = Vec::new();
+        let mut payload = Vec::new();
         for (field, value) in [(TYPE_OF_BASE, TICK), (ID_OF_BASE, ID_OF_CLOSING_TICK), (TIME_OF_BASE, time.0)] {
             uint64::encode(field, &value, &mut base);
         }

@@ -119,11 +119,13 @@ impl LogPositions {
 
     /// Reads the keys of the Milvus at `roots`, and ignores all others.
     pub fn read<B: AsRef<[u8]>>(roots: &Roots, pairs: impl IntoIterator<Item = (B, B)>) -> Self {
-        let (mut positions, mut checkpoints) = (Self::default(), BTreeMap::new());
+        let mut positions = Self::default();
+        let mut checkpoints = BTreeMap::new();
         let log_prefixes = WoodpeckerLogs::prefixes(roots);
 
         for (raw, value) in pairs.into_iter().filter(|(_, value)| value.as_ref() != TOMBSTONE) {
-            let (raw, value) = (raw.as_ref(), value.as_ref());
+            let raw = raw.as_ref();
+            let value = value.as_ref();
             positions.woodpecker.observe(&log_prefixes, raw, value);
 
             let decoded = match Key::parse(roots, raw) {

@@ -116,7 +116,8 @@ impl Replay {
             replay.shards.entry(shard.physical.clone()).or_default().insert(shard.collection, shard);
         }
         for (raw, value) in pairs.into_iter().filter(|(_, value)| value.as_ref() != TOMBSTONE) {
-            let (raw, value) = (raw.as_ref(), value.as_ref());
+            let raw = raw.as_ref();
+            let value = value.as_ref();
             if let Ok(key) = Key::parse(roots, raw) {
                 replay.read_key(&key, value);
             }
@@ -464,7 +465,8 @@ impl Replay {
                 }
                 let ends = info.stats.into_iter().flat_map(|totals| [totals.timestamp_to, totals.delta_timestamp_to]);
                 self.add_log_ends(ends.filter(|end| *end > 0));
-                let (level, is_live) = (SegmentLevel::from_number(info.level), info.state != SegmentState::DROPPED);
+                let level = SegmentLevel::from_number(info.level);
+                let is_live = info.state != SegmentState::DROPPED;
                 if let Some(start) = info.start_position.filter(|_| is_live) {
                     self.starts.insert(*path, (info.insert_channel.clone(), HybridTs(start.timestamp)));
                 }

@@ -133,7 +133,8 @@ impl SegmentBuilder {
         self.buffered_len -= segment.buffered_len;
         segment.columns.iter_mut().try_for_each(|column| column.append(message, rows))?;
 
-        let (next, time) = (&mut segment.next, message.time.0);
+        let next = &mut segment.next;
+        let time = message.time.0;
         next.timestamp_from = if next.entries_num == 0 { time } else { next.timestamp_from.min(time) };
         next.timestamp_to = next.timestamp_to.max(time);
         next.entries_num += rows as i64;
@@ -190,7 +191,8 @@ impl SegmentBuilder {
 impl OpenSegment {
     /// One log of each column.
     fn take_logs(&mut self, used_ids: &mut i64) -> Result<Vec<NewLog>, Error> {
-        let (next, backup) = (std::mem::take(&mut self.next), &mut self.backup);
+        let next = std::mem::take(&mut self.next);
+        let backup = &mut self.backup;
         let at = Descriptor {
             collection: backup.collection_id,
             partition: backup.partition_id,
@@ -204,7 +206,8 @@ impl OpenSegment {
         let mut logs = Vec::new();
         for (index, column) in self.columns.iter_mut().filter(|column| column.has_logs()).enumerate() {
             *used_ids += 1;
-            let (id, bytes) = (LogId(ID_BASE + *used_ids), column.take_log(at)?);
+            let id = LogId(ID_BASE + *used_ids);
+            let bytes = column.take_log(at)?;
             let (path, field) = if backup.is_l0 {
                 (layout::delta_log(backup, Grouping::Groups, id), &mut backup.deltalogs[index])
             } else {

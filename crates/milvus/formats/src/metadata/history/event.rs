@@ -131,7 +131,9 @@ impl fmt::Display for MilvusEvent {
             None | Some("default") => format!("`{name}`"),
             Some(database) => format!("`{database}.{name}`"),
         });
-        let (kind, action, name) = (self.kind.name(), self.action.name(), &self.name);
+        let kind = self.kind.name();
+        let action = self.action.name();
+        let name = &self.name;
         let mut rows = self.rows.map(|rows| format!("{} {}", grouped(rows), if rows == 1 { "row" } else { "rows" }));
         match (self.kind, collection) {
             (Subject::Rows, Some(collection)) if self.action == Action::Changed => {

@@ -244,7 +244,8 @@ impl Inventory {
     }
 
     fn row_difference(&self, id: CollectionId, other: &Self) -> Option<MilvusEvent> {
-        let (old, new) = (self.segments.totals(id, None), other.segments.totals(id, None));
+        let old = self.segments.totals(id, None);
+        let new = other.segments.totals(id, None);
         let counts = [("rows", old.rows, new.rows), ("deletes", old.deletes, new.deletes)];
         let changed = counts.into_iter().filter(|(_, old, new)| old != new);
         let mut details: Vec<_> =

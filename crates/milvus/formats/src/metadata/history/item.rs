@@ -92,7 +92,8 @@ impl ItemId {
 impl Item {
     /// Reads an item; `None` if it does not exist yet or any more.
     pub(super) fn read(id: &ItemId, key: &Key, value: Value, raw: &[u8]) -> Option<Self> {
-        let (mut collection, mut field) = (id.parent(), None);
+        let mut collection = id.parent();
+        let mut field = None;
         let (name, properties) = match (id, value) {
             (_, Value::Database(database)) if database.state <= DATABASE_CREATED => {
                 (database.name, database.properties)

@@ -97,7 +97,8 @@ impl Segments {
     pub(super) fn changes(&self, before: &BTreeMap<SegmentPath, Totals>) -> BTreeMap<CollectionId, RowChanges> {
         let mut all = BTreeMap::<CollectionId, RowChanges>::new();
         for (path, old) in before {
-            let (new, changes) = (self.totals_of(path), all.entry(path.collection).or_default());
+            let new = self.totals_of(path);
+            let changes = all.entry(path.collection).or_default();
             let segment = self.0.get(path);
             let inputs = segment.as_ref().map_or(&[][..], |segment| &segment.compacted_from);
             // The segment of an import has an input too, its unsorted form; but its key is older than its rows.

@@ -169,7 +169,8 @@ fn password_hashes_and_invalid_values_are_not_reported() {
 
 #[test]
 fn differences_are_net_changes() {
-    let (old, mut new) = (Milvus::with_birds(), Milvus::with_birds());
+    let old = Milvus::with_birds();
+    let mut new = Milvus::with_birds();
     let texts = |from: &Milvus, to: &Milvus| -> Vec<String> {
         from.state.differences(&to.state).iter().map(ToString::to_string).collect()
     };

@@ -231,7 +231,8 @@ impl References {
         if key == Key::Release {
             self.last_started = version_in(&key, value);
         }
-        let (before, json) = (self.is_in_use(&key), self.newest_json());
+        let before = self.is_in_use(&key);
+        let json = self.newest_json();
         let had_manifest = self.has_manifest(&key);
         let named = match self.read(&key, value) {
             Ok(named) => {

@@ -65,14 +65,16 @@ pub(super) fn of_segment(path: SegmentPath, segment: &proto::SegmentInfo, at: &O
         }
     };
     for (field, text) in &segment.text_stats_logs {
-        let (build, version) = (BuildId(text.build_id), text.version);
+        let build = BuildId(text.build_id);
+        let version = text.version;
         let build = StatsBuild { segment: path, field: FieldId(*field), build, version };
         for file in &text.files {
             named.push((name_file("text_index", *field, file, &|file| ObjectName::TextIndex(build, file))?, None));
         }
     }
     for (field, json) in &segment.json_key_stats {
-        let (build, version) = (BuildId(json.build_id), json.version);
+        let build = BuildId(json.build_id);
+        let version = json.version;
         let build = StatsBuild { segment: path, field: FieldId(*field), build, version };
         // Data format 1 uses the same paths as the original one.
         let format = (json.data_format > 1).then_some(json.data_format);

@@ -122,7 +122,8 @@ impl References {
         };
         let size = first.and_then(|naming| naming.size);
         let size = if own.all(|naming| naming.size == size) { size } else { None };
-        let (path, class) = (name.path(&self.objects_at), name.class());
+        let path = name.path(&self.objects_at);
+        let class = name.class();
         ObjectRef { name: name.clone(), path, class, collection, segment, size, need: self.need_of(name, namings) }
     }
 

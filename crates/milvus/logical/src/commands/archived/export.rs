@@ -50,7 +50,8 @@ impl BackupWriter {
     #[boxed]
     pub async fn begin(root: &BucketConfig, name: &BackupName) -> Result<Self> {
         let store = open(root)?;
-        let (folder, lock) = (store.folder(name)?, store.claim(name).await?);
+        let folder = store.folder(name)?;
+        let lock = store.claim(name).await?;
         folder.put(MARKER, Vec::new()).await?;
         Ok(Self { name: name.clone(), folder, lock })
     }

@@ -86,7 +86,8 @@ impl Run<'_> {
             Error::new(ErrorKind::Refused, what).advise(next)
         };
         let metadata_path = target.below(self.name, &info.snapshot_metadata_uri).ok_or_else(lost)?;
-        let (total_files, total_bytes) = (info.total_files, info.total_bytes);
+        let total_files = info.total_files;
+        let total_bytes = info.total_bytes;
         let exported = SnapshotBackup { metadata_path, total_files, total_bytes };
         // Detect missing files now, not during a restore.
         let found = Exported::read(&self.target, &exported).await?;
@@ -107,7 +108,8 @@ impl Run<'_> {
     }
 
     async fn until_exported(&self, name: &CollectionName, job: i64) -> Result<pb::ExportSnapshotInfo> {
-        let (mut reported, mut since) = ((0, 0, 0), Instant::now());
+        let mut reported = (0, 0, 0);
+        let mut since = Instant::now();
         loop {
             let request = pb::GetExportSnapshotStateRequest { job_id: job };
             let info = self.milvus.get_export_snapshot_state(request).await?.info.unwrap_or_default();

@@ -95,7 +95,8 @@ impl Run<'_> {
             return complete(&self.target, files.backup, sealed_to, failed, meta, objects).await;
         }
 
-        let (key, full) = (sealing::named(FULL), MetaFiles::of(&with_failed(info, &failed)).full);
+        let key = sealing::named(FULL);
+        let full = MetaFiles::of(&with_failed(info, &failed)).full;
         let stored = sealing::put(&self.target, &format!("meta/{key}"), full.into(), &self.options.recipients).await?;
         let marker = MetaFiles::of(&shown(info)).backup;
         complete(&self.target, marker, sealed_to, nameless(&failed), BTreeMap::from([(key, stored)]), objects).await
@@ -182,7 +183,8 @@ fn with_failed(info: &BackupInfo, failed: &[FailedCollection]) -> BackupInfo {
 }
 
 fn nameless(failed: &[FailedCollection]) -> Vec<FailedCollection> {
-    let (name, why) = ("a collection", "get shows which and why, with the private key");
+    let name = "a collection";
+    let why = "get shows which and why, with the private key";
     let one = || FailedCollection { database: "sealed".into(), name: name.into(), why: why.into() };
     failed.iter().map(|_| one()).collect()
 }

@@ -282,7 +282,8 @@ impl Run<'_> {
             (name, result)
         });
         let all: Vec<_> = all.buffered(self.settings.concurrency.backup_collections).collect().await;
-        let (mut done, mut failed) = (Vec::new(), Vec::new());
+        let mut done = Vec::new();
+        let mut failed = Vec::new();
         for (name, result) in all {
             match result {
                 Ok(one) => done.push(one),

@@ -233,7 +233,8 @@ impl Run<'_> {
                 Error::new(ErrorKind::NotFound, what).advise("run again; if the error persists, the bucket is damaged")
             );
         };
-        let (mut rows, mut counts) = (0u64, Vec::new());
+        let mut rows = 0u64;
+        let mut counts = Vec::new();
         for log in &mut times.binlogs {
             let id = (segment.segment_id, log.log_id);
             let known = locked(&self.known).counted.get(&id).filter(|known| known.log_size == log.log_size).cloned();

@@ -206,7 +206,8 @@ impl Run<'_> {
 
     async fn until_restored(&self, item: &Item, journal: &Journal, job: i64) -> Result<()> {
         let target = &item.target;
-        let (mut progress, mut since) = (-1, Instant::now());
+        let mut progress = -1;
+        let mut since = Instant::now();
         loop {
             let request = pb::GetRestoreSnapshotStateRequest { job_id: job };
             let info = self.milvus.get_restore_snapshot_state(request).await?.info.unwrap_or_default();

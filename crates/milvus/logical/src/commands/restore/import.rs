@@ -62,7 +62,8 @@ impl Run<'_> {
 
     /// Waits until an import completes; returns the number of imported rows.
     pub(super) async fn wait_for(&self, item: &Item, journal: &Journal, task: &str, segments: &[i64]) -> Result<u64> {
-        let (mut last, mut since) = (String::new(), Instant::now());
+        let mut last = String::new();
+        let mut since = Instant::now();
         loop {
             let (state, progress) = match self.milvus.version() >= REST_IMPORTS {
                 true => match self.describe_import(item, task).await {

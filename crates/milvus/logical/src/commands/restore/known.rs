@@ -29,7 +29,9 @@ pub(super) fn check(milvus: &Milvus, items: &[Item]) -> Result<Vec<String>> {
             || segment.storage_version == 2 && !segment.is_l0 && version < COLUMN_GROUPS
     };
     if let Some((item, segment)) = segments.find(|(_, segment)| unread(segment)) {
-        let (id, source, form) = (segment.segment_id, &item.source, segment.storage_version);
+        let id = segment.segment_id;
+        let source = &item.source;
+        let form = segment.storage_version;
         let what = format!(
             "segment {id} of {source} has storage version {form}, which Milvus {} cannot import; nothing was changed",
             milvus.version_text()

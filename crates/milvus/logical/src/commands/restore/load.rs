@@ -129,7 +129,8 @@ impl Run<'_> {
     }
 
     async fn wait_until_loaded(&self, target: &CollectionName, partitions: &[String]) -> Result<()> {
-        let (mut last, mut since) = (-1, Instant::now());
+        let mut last = -1;
+        let mut since = Instant::now();
         loop {
             let request = request!(target, GetLoadingProgressRequest { partition_names: partitions.to_vec() });
             let progress = self.milvus.get_loading_progress(request).await?.progress;

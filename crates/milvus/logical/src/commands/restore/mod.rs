@@ -172,7 +172,8 @@ pub async fn plan(clients: &Clients, settings: &Settings, name: &BackupName, opt
         known::check_encrypted(&clients.milvus, settings, &items)?;
     }
 
-    let (origin, reporter) = (Origin::Backup(name, backup.manifest.as_ref()), Reporter::none());
+    let origin = Origin::Backup(name, backup.manifest.as_ref());
+    let reporter = Reporter::none();
     Run::new(clients, settings, options, origin, folder, &reporter).identify_dynamic_fields(&mut items).await?;
     Ok(items)
 }
@@ -215,7 +216,8 @@ pub async fn restore(
         let bytes = u64::try_from(item.collection.size).unwrap_or_default();
         reporter.found(item.segments().count() as u64, if options.meta_only { 0 } else { bytes });
     }
-    let (run, items) = (&run, &items);
+    let run = &run;
+    let items = &items;
     let all = futures::stream::iter(0..items.len()).map(|n| async move {
         let item: &Item = &items[n];
         (item.target.clone(), run.collection(item).await.and_then(|(rows, left)| left.check(rows)))
@@ -271,7 +273,9 @@ async fn decided(
 ) -> Result<(Vec<Item>, BTreeMap<CollectionName, Journal>)> {
     let targets: Vec<CollectionName> = items.iter().map(|item| item.target.clone()).collect();
     let existing = milvus.select_existing(&targets).await?;
-    let (mut taken, mut missing, mut journals) = (Vec::new(), Vec::new(), BTreeMap::new());
+    let mut taken = Vec::new();
+    let mut missing = Vec::new();
+    let mut journals = BTreeMap::new();
     let known = journal::known(folder).await?;
     for item in &mut items {
         let there = existing.contains(&item.target);

@@ -132,7 +132,8 @@ impl Run<'_> {
         let imports = journal.segments();
         let begun: BTreeSet<&i64> = imports.keys().chain(imports.values().flat_map(|import| &import.with)).collect();
         let has_partition_key = item.collection.fields().any(|field| field.is_partition_key);
-        let (mut count, mut elsewhere) = (0, 0);
+        let mut count = 0;
+        let mut elsewhere = 0;
         for (partition, segment) in item.segments().filter(|(_, segment)| !begun.contains(&segment.segment_id)) {
             let mut rows = self.list_present_rows(item, segment, &[]).await?;
             let anywhere = rows.len();

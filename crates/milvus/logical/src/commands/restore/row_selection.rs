@@ -159,7 +159,8 @@ impl Run<'_> {
         let key_logs = self.find_logs(item, segment, key).await?;
         let time_logs = self.find_logs(item, segment, TIME_FIELD).await?;
         if key_logs.is_empty() || key_logs.len() != time_logs.len() {
-            let (keys, times) = (key_logs.len(), time_logs.len());
+            let keys = key_logs.len();
+            let times = time_logs.len();
             return Ok(Err(format!("there are {keys} binlogs of primary keys, but {times} of timestamps")));
         }
 

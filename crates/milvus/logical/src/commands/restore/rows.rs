@@ -145,7 +145,8 @@ fn find_limit(item: &Item, segment: &SegmentBackup, conversion: &Conversion) -> 
 
 /// Formats an expected row count for messages.
 pub(crate) fn in_words(rows: &RangeInclusive<u64>) -> String {
-    let (least, most) = (rows.start(), rows.end());
+    let least = rows.start();
+    let most = rows.end();
     if least == most { format!("{most}") } else { format!("{least} to {most}") }
 }
 

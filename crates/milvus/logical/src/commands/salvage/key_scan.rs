@@ -112,7 +112,8 @@ pub(super) async fn taken(
     key: i64,
     found: &mut FoundCollection,
 ) -> Result<(BTreeMap<SegmentPath, Rows>, KeyChecksum)> {
-    let (mut some, mut sum) = (BTreeMap::new(), KeyChecksum::default());
+    let mut some = BTreeMap::new();
+    let mut sum = KeyChecksum::default();
     for Counted { partition, segments, slices, choice } in found.counted.clone() {
         let mut bits: Vec<Option<Rows>> = Vec::new();
         for (path, share) in segments.iter().zip(choice.shares()) {
@@ -226,7 +227,8 @@ async fn fill(
     key_scan: &mut KeyScan,
     first: bool,
 ) -> Result<bool> {
-    let (mut damaged, mut spans) = (Vec::new(), Vec::new());
+    let mut damaged = Vec::new();
+    let mut spans = Vec::new();
     {
         let segments = paths.iter().enumerate().filter_map(|(n, path)| Some((n, found.segment(path)?)));
         let read = futures::stream::iter(segments)

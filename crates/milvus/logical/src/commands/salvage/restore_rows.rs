@@ -204,7 +204,8 @@ pub async fn restore_collection(
     mut plan: SalvagePlan,
     reporter: &Reporter,
 ) -> Result<RecoveryReport> {
-    let (options, item) = (Options::default(), item(wanted, &plan)?);
+    let options = Options::default();
+    let item = item(wanted, &plan)?;
     let task = format!("salvage-temp-{}", ids::random_hex(6));
     let filling = Filling::new(clients, settings, &options, &item, reporter);
     if !clients.milvus.select_existing(std::slice::from_ref(&wanted.name)).await?.is_empty() {

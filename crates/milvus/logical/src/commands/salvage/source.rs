@@ -118,7 +118,8 @@ impl Source {
 
     /// Whether this is the storage that Milvus itself uses.
     pub fn is(&self, storage: &StorageSettings) -> bool {
-        let (a, b) = (&self.settings, storage);
+        let a = &self.settings;
+        let b = storage;
         a.config.url == b.config.url && a.config.endpoint == b.config.endpoint && a.root == b.root
     }
 

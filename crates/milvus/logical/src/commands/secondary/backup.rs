@@ -42,7 +42,8 @@ impl Flushed {
             _ => &segment.v_channel,
         };
         self.times.get(physical(channel)).copied().ok_or_else(|| {
-            let (id, name) = (segment.segment_id, &collection.collection_name);
+            let id = segment.segment_id;
+            let name = &collection.collection_name;
             let why = match channel.is_empty() {
                 true => "the backup does not contain its channel".to_owned(),
                 false => format!("its channel {channel} has no flush message in the backup"),

@@ -108,8 +108,10 @@ impl Run<'_> {
 
     /// Waits for an import, commits it and waits for the commit; returns the number of imported rows.
     async fn finish(&self, source: &Source<'_>, item: &Item, job: i64, sent: &Sent) -> Result<u64> {
-        let (mut last, mut since) = (String::new(), Instant::now());
-        let (mut unknown_since, mut committed) = (None, None);
+        let mut last = String::new();
+        let mut since = Instant::now();
+        let mut unknown_since = None;
+        let mut committed = None;
         loop {
             let confirmed = self.stream.has_confirmed(committed.as_ref().unwrap_or(sent))?;
             let (state, progress) = match self.segments.describe_import(item, &job.to_string()).await {

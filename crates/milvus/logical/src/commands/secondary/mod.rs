@@ -268,7 +268,8 @@ impl Run<'_> {
         match self.milvus.collection(&item.target).await {
             Ok(found) if found.collection_id == item.collection.collection_id => Ok(Some(())),
             Ok(found) => {
-                let (id, wanted) = (found.collection_id, item.collection.collection_id);
+                let id = found.collection_id;
+                let wanted = item.collection.collection_id;
                 Err(used_target(ErrorKind::Refused, format!("the collection has the id {id} instead of {wanted}")))
             }
             Err(failure) if failure.kind == ErrorKind::NotFound => Ok(None),

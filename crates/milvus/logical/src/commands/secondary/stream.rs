@@ -273,7 +273,8 @@ impl Channel {
 
 /// Keeps a channel connected while it has messages to send.
 async fn replicate(channel: Arc<Channel>, milvus: Milvus, reporter: Reporter) {
-    let (mut backoff, mut warned) = (Backoff::new(MILVUS_PAUSE_FIRST, MILVUS_PAUSE_MAX), false);
+    let mut backoff = Backoff::new(MILVUS_PAUSE_FIRST, MILVUS_PAUSE_MAX);
+    let mut warned = false;
     loop {
         channel.filled().await;
         let before = locked(&channel.queue).progress;

@@ -38,7 +38,8 @@ pub(super) async fn check(milvus: &Milvus, info: &BackupInfo, options: &Options)
 
 /// Waits for the replicate configuration.
 async fn configured(milvus: &Milvus, options: &Options) -> Result<BTreeMap<String, String>> {
-    let (began, mut backoff) = (Instant::now(), poll_backoff());
+    let began = Instant::now();
+    let mut backoff = poll_backoff();
     loop {
         let request = pb::GetReplicateConfigurationRequest {};
         let clusters = milvus.get_replicate_configuration(request).await?.configuration.unwrap_or_default().clusters;
@@ -67,7 +68,8 @@ async fn configured(milvus: &Milvus, options: &Options) -> Result<BTreeMap<Strin
 /// Checks that nothing was replicated to a channel: Milvus ignores messages that are not newer than the channel's
 /// checkpoint.
 async fn unused(milvus: &Milvus, channel: &str, options: &Options) -> Result<()> {
-    let (began, mut backoff) = (Instant::now(), poll_backoff());
+    let began = Instant::now();
+    let mut backoff = poll_backoff();
     let checkpoint = loop {
         match milvus.read_checkpoint(&options.source, channel).await? {
             Some(checkpoint) => break checkpoint,
@@ -139,7 +141,8 @@ async fn free(milvus: &Milvus, info: &BackupInfo) -> Result<()> {
 /// # Errors
 /// `limit` has elapsed, or Milvus is unreachable.
 pub(super) async fn applied<T>(limit: Duration, what: &str, look: impl AsyncFn() -> Result<Option<T>>) -> Result<T> {
-    let (began, mut backoff) = (Instant::now(), poll_backoff());
+    let began = Instant::now();
+    let mut backoff = poll_backoff();
     loop {
         if let Some(found) = look().await? {
             return Ok(found);

@@ -117,7 +117,8 @@ async fn lose_responses(proxy: TcpListener, broker: String) {
         let (mut client, _) = proxy.accept().await.unwrap();
         let Ok(mut broker) = TcpStream::connect(&broker).await else { continue };
         tokio::spawn(async move {
-            let (mut request, mut response) = (vec![0; 1 << 16], vec![0; 1 << 16]);
+            let mut request = vec![0; 1 << 16];
+            let mut response = vec![0; 1 << 16];
             let mut sent = 0;
             loop {
                 tokio::select! {
@@ -212,7 +213,8 @@ async fn the_loss_of_a_leader_repeats_no_message_and_fails_no_write() {
     let queue = queue(&KafkaConfig { brokers: all_nodes.map(|node| node.address()).to_vec(), tls: None, sasl: None });
 
     // so many that each node leads some
-    let (channels, all) = (Vec::from_iter((1..=15).map(channel)), messages(KIND, 1, 20));
+    let channels = Vec::from_iter((1..=15).map(channel));
+    let all = messages(KIND, 1, 20);
     let mut writer = queue.writer(&channels).await.unwrap();
     for (number, part) in all.chunks(10).enumerate() {
         if number == 1 {

@@ -48,7 +48,9 @@ pub async fn merge_newest(bucket: &Bucket, catalog: &Catalog) -> Result<Option<R
         lines.into_iter().for_each(|line| by_path.get_or_default(line.source().clone()).push(line));
     };
 
-    let (mut up_to, mut added, mut replaces) = (from, Totals::default(), Vec::new());
+    let mut up_to = from;
+    let mut added = Totals::default();
+    let mut replaces = Vec::new();
     for (seq, piece) in catalog.pieces().filter(|(seq, _)| *seq >= from) {
         match read_lines(bucket, &piece.stored, &mut keep).await {
             Err(error) if is_index_damage(&error) => return Ok(None),
@@ -94,7 +96,8 @@ impl Reading {
 
         let up_to = catalog.head().seq;
         let objects = self.index.len() as u64;
-        let (mut bytes, mut stored_bytes) = (0, 0);
+        let mut bytes = 0;
+        let mut stored_bytes = 0;
         let lines = self.index.entries().inspect(|entry| {
             bytes += entry.len;
             stored_bytes += entry.stored.len;

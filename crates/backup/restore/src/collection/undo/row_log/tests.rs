@@ -35,7 +35,8 @@ async fn each_committed_write_of_the_collection_is_read_once_wherever_a_merge_in
     ];
     for read_count in 0..messages.len() {
         let (mut scene, mut log) = Scene::open().await;
-        let (mut files, mut seen) = (Vec::new(), Vec::new());
+        let mut files = Vec::new();
+        let mut seen = Vec::new();
         for (channel, properties) in messages {
             files.push(scene.append(channel, properties).await);
             log.refresh().await.unwrap();
@@ -110,7 +111,8 @@ impl Scene {
         let opened = Opened { source, sealed_to: Vec::new(), program: None };
         let mut writer = Writer::open(&Bucket::memory(), &opened, &OpenOptions::default()).await.unwrap();
 
-        let (at, from) = (UnixMillis(100), Revision(1));
+        let at = UnixMillis(100);
+        let from = Revision(1);
         let channels = ["dml_0", "dml_1"].map(String::from).map(|name| ChannelMark {
             name,
             since_ms: at,

@@ -82,7 +82,9 @@ fn after_a_crash_milvus_reads_the_new_channel_from_its_first_message() {
 
 /// The times of the messages that the new queue gets, in milliseconds.
 fn rebuild(messages: &[Message]) -> (Vec<u64>, LeftOut) {
-    let (rows, mut requests, mut times) = (archived_rows(), Requests::default(), Vec::new());
+    let rows = archived_rows();
+    let mut requests = Requests::default();
+    let mut times = Vec::new();
     for message in messages {
         if let Some(request) = requests.push(&rows, Origin::Archive, CHANNEL, message.clone()) {
             let selected = select(&rows.replay, CHANNEL, &request);
@@ -100,7 +102,8 @@ fn archived_rows() -> ArchivedRows {
         ("datacoord-meta/s/10/20/30", [number(6, 2), nest(10, &number(4, 150 << 18))].concat()),
     ];
     let pairs = pairs.map(|(key, value)| (format!("by-dev/meta/{key}").into_bytes(), value));
-    let (roots, cut) = (Roots::new("by-dev"), HybridTs::last_of_unix_ms(200));
+    let roots = Roots::new("by-dev");
+    let cut = HybridTs::last_of_unix_ms(200);
     let positions = LogPositions::read(&roots, pairs.clone());
     let mut replay = Replay::new(&roots, pairs, positions.shards.clone());
     replay.end_at(cut);

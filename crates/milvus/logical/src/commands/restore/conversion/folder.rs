@@ -45,7 +45,8 @@ impl<'f> FolderWriter<'f> {
 
     /// Writes the live rows of every field of the target.
     pub(super) async fn convert(mut self) -> Result<()> {
-        let (writer, folder) = (self.writer, self.folder);
+        let writer = self.writer;
+        let folder = self.folder;
         let parts = self.split_rows().await?;
 
         let mut stored: BTreeMap<i64, Vec<(&FieldSchema, i64)>> = BTreeMap::new();
@@ -82,7 +83,8 @@ impl<'f> FolderWriter<'f> {
 
     /// The rows of each new binlog.
     async fn split_rows(&mut self) -> Result<Vec<Range<u64>>> {
-        let (writer, folder) = (self.writer, self.folder);
+        let writer = self.writer;
+        let folder = self.folder;
         let mut ends = BTreeSet::new();
         for group in &writer.segment.binlogs {
             let mut end = 0_u64;
@@ -138,7 +140,8 @@ impl<'f> FolderWriter<'f> {
 
     /// A function that was added to the collection has no output in the segments that Milvus has not compacted since.
     async fn compute_terms(&mut self, field: &FieldSchema, terms: &TermField, parts: &[Range<u64>]) -> Result<()> {
-        let (writer, folder) = (self.writer, self.folder);
+        let writer = self.writer;
+        let folder = self.folder;
         let open = |id: i64| match folder.group_of(id) {
             Some(group) => Ok((id, GroupReader::new(writer, group))),
             None => Err(writer.describe_damage(format!("the input of the field {} is missing", field.name))),

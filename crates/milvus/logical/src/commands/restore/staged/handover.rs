@@ -21,8 +21,10 @@ const EARLIER_NAME: &str = "eyrie.replaced";
 impl StagedRestore<'_> {
     /// Renames the temporary collection, and before that the existing one.
     pub(super) async fn take_target_name(&mut self, verified: &Verified, left: &LeftToDo) -> Result<()> {
-        let (milvus, job) = (&self.milvus.clients.milvus, self.job);
-        let (target, temporary) = (&job.target, job.temporary());
+        let milvus = &self.milvus.clients.milvus;
+        let job = self.job;
+        let target = &job.target;
+        let temporary = job.temporary();
         self.reporter.step(format!("{target}: renaming the verified collection to this name"));
         let Some(collection_id) = milvus.find_id(target).await? else {
             return milvus.rename_collection(&temporary, &target.name).await;
@@ -44,7 +46,8 @@ impl StagedRestore<'_> {
 
     /// Takes the aliases of the replaced collection, and its own unless they lead elsewhere. Returns all that it has.
     pub(super) async fn move_aliases(&self, replaced: Option<&CollectionName>) -> Result<Vec<String>> {
-        let (milvus, target) = (&self.milvus.clients.milvus, &self.job.target);
+        let milvus = &self.milvus.clients.milvus;
+        let target = &self.job.target;
         if let Some(replaced) = replaced {
             self.run().take_aliases(replaced, target).await?;
         }

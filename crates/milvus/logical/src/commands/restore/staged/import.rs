@@ -121,7 +121,8 @@ impl<'r> StagedRestore<'r> {
             self.state = TargetState::Renamed;
         }
 
-        let (milvus, target) = (&self.milvus.clients.milvus, &self.job.target);
+        let milvus = &self.milvus.clients.milvus;
+        let target = &self.job.target;
         left.0.extend(grants::give(milvus, target, &self.progress.grants).await?);
         let replaced_id = self.progress.replaced.as_ref().map(|replaced| replaced.collection_id);
         outcome.replaced = find_replaced(milvus, target, replaced_id).await?;
@@ -149,7 +150,8 @@ impl<'r> StagedRestore<'r> {
     /// Ends a failed restore. What the same command can use is kept; the rest is removed. Returns a sentence on what is
     /// left.
     pub async fn abandon(self, kind: ErrorKind) -> String {
-        let (target, folder) = (&self.job.target, self.folder.to_string());
+        let target = &self.job.target;
+        let folder = self.folder.to_string();
         let temporary = self.job.temporary();
         let is_imported = self.item.action == Action::Keep && kind != ErrorKind::Damaged;
 
@@ -264,7 +266,8 @@ impl<'r> StagedRestore<'r> {
     }
 
     async fn drop_temporary(&self) -> Result<()> {
-        let (milvus, temporary) = (&self.milvus.clients.milvus, self.job.temporary());
+        let milvus = &self.milvus.clients.milvus;
+        let temporary = self.job.temporary();
         if milvus.find_id(&temporary).await?.is_some() {
             self.reporter
                 .info(format!("dropping {}, the temporary collection of an unfinished restore", temporary.name));

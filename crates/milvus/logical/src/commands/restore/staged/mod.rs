@@ -177,7 +177,8 @@ impl RunningMilvus {
     /// Milvus failed, or does not show its grants to this user.
     #[boxed]
     pub async fn adapt_replacement(&self, job: &mut StagedCollection) -> Result<Vec<String>> {
-        let (milvus, target) = (&self.clients.milvus, job.target.clone());
+        let milvus = &self.clients.milvus;
+        let target = job.target.clone();
         let explain = |failure: Error| {
             let next =
                 "grant `milvus.user` the privileges SelectOwnership and ManageOwnership, or restore under another name";

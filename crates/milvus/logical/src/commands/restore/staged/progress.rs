@@ -101,7 +101,8 @@ mod tests {
     use crate::commands::archived::ArchivedCollection;
 
     fn job(partition: Option<&str>) -> StagedCollection {
-        let (target, partition) = (CollectionName::new("", "birds"), partition.map(str::to_owned));
+        let target = CollectionName::new("", "birds");
+        let partition = partition.map(str::to_owned);
         StagedCollection { partition, ..StagedCollection::new(ArchivedCollection::default(), target) }
     }
 

@@ -44,7 +44,8 @@ impl StagedRestore<'_> {
         self.reporter.step(format!("{target}: waiting until the rows of {partition} can be searched"));
         let may_expire = rows_expire(item) || journal.head().is_some_and(|head| head.ttl_secs.is_some());
 
-        let (mut last, mut since) = (0, Instant::now());
+        let mut last = 0;
+        let mut since = Instant::now();
         loop {
             let rows = milvus.count_loaded(target, &partitions).await?.unwrap_or(verified.rows);
             if rows > verified.rows {
@@ -70,7 +71,8 @@ impl StagedRestore<'_> {
 
     /// Checks that the target name leads to the verified collection, and that it can be searched by this name.
     pub(super) async fn check_target_name(&self, verified: &Verified) -> Result<()> {
-        let (milvus, target) = (&self.milvus.clients.milvus, &self.job.target);
+        let milvus = &self.milvus.clients.milvus;
+        let target = &self.job.target;
         if milvus.collection(target).await?.collection_id != verified.collection_id {
             return Err(super::import::taken_meanwhile(target));
         }
