@@ -38,7 +38,7 @@ impl Backlog {
 
         let elapsed_ms = now_ms.saturating_sub(older.0);
         let left_ms = extrapolate(elapsed_ms, older.1.saturating_sub(open), open);
-        left_ms.filter(|_| open > 0 && elapsed_ms >= ESTIMATE_AFTER_MS)
+        if open > 0 && elapsed_ms >= ESTIMATE_AFTER_MS { left_ms } else { None }
     }
 }
 

@@ -159,7 +159,7 @@ fn child(file: &Path, directory: &Path) -> Option<Pid> {
     let names_it = |part: &str| {
         std::fs::read(format!("/proc/{pid}/{part}")).is_ok_and(|text| text.windows(place.len()).any(|one| one == place))
     };
-    Pid::from_raw(pid).filter(|_| names_it("cmdline") || names_it("environ"))
+    if names_it("cmdline") || names_it("environ") { Pid::from_raw(pid) } else { None }
 }
 
 /// A temporary file can't be written or read.

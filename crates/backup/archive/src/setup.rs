@@ -185,7 +185,7 @@ impl Archive {
         let content = futures::stream::iter([Ok::<_, Error>(Bytes::copy_from_slice(stored.content.bytes()))]);
         let encoding = Encoding { zstd: stored.zstd, age: stored.age };
         let text = content::joined(open(content, encoding, &self.identities, SETUP_LEN_MAX).await?).await?;
-        let setup = serde_json::from_slice(&text).ok().filter(|_| Sha256::of(&text) == stored.sha256);
+        let setup = if Sha256::of(&text) == stored.sha256 { serde_json::from_slice(&text).ok() } else { None };
         setup.map(Some).ok_or_else(|| Error::new(ErrorKind::Damaged, "the settings in the archive are damaged"))
     }
 }

@@ -57,7 +57,7 @@ impl Catalog {
     /// The choice of a restore without `--at`.
     pub fn default_restore(&self, request: DefaultRequest<'_>) -> DefaultRestore {
         let line = request.timeline.unwrap_or_else(|| self.current());
-        let loss = self.source_loss().filter(|_| !request.accepts_loss);
+        let loss = if request.accepts_loss { None } else { self.source_loss() };
         self.choose_default(request, loss.as_ref(), self.newest_restorable(line))
     }
 

@@ -35,7 +35,7 @@ impl Catalog {
             later -= piece.weight();
             piece.weight() <= later
         })?;
-        self.pieces.keys().nth(position).copied().filter(|_| position > 0)
+        if position > 0 { self.pieces.keys().nth(position).copied() } else { None }
     }
 
     /// The index files that bring an index up to date which was read at record `as_of`. `None` if a merge has joined

@@ -121,7 +121,7 @@ impl RestoreSteps {
 }
 
 fn summarize_lost_by_time(target: &RecoveryPoint) -> Vec<String> {
-    let end = target.known_until_ms.filter(|_| target.gives_up.is_none());
+    let end = if target.gives_up.is_none() { target.known_until_ms } else { None };
     let has_later_changes = target.gives_up.is_some() || target.later_timeline.is_some();
     let archived = format!("`{}` shows the changes that stay in the archive", command!("history"));
     let later = match (end, has_later_changes) {

@@ -85,7 +85,7 @@ fn forbidden(rejection: Rejection) -> Response<s3s::Body> {
 /// `s3s` compares signatures by itself, and gives the client no reason.
 fn explain_wrong_signature(mut response: Response<s3s::Body>, warn: &Warn) -> Response<s3s::Body> {
     const CODE: &str = "<Code>SignatureDoesNotMatch</Code>";
-    let rejection = response.body().bytes().filter(|_| response.status() == StatusCode::FORBIDDEN);
+    let rejection = if response.status() == StatusCode::FORBIDDEN { response.body().bytes() } else { None };
     let Some(rejection) = rejection else { return response };
     let error = String::from_utf8_lossy(&rejection);
 

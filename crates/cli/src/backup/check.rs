@@ -185,7 +185,8 @@ fn fill_in_names(page: &str, verdict: &Protection, names: &CollectionNames) -> S
 /// The names for the IDs in a text. They are as secret as the archive, so only a user who can read the agent's key gets them.
 async fn read_names(config: &Config, catalog: &Catalog, text: &str) -> Option<CollectionNames> {
     let key = config.console.identity.as_ref().or(config.agent.drill_identity.as_ref());
-    let key = key.filter(|_| CollectionNames::are_wanted_in(text))?;
+    let key = key?;
+if !CollectionNames::are_wanted_in(text) { return None; }
     let archive = Archive::open(config, &Identities::load([key]).ok()?).ok()?;
     Some(CollectionNames::read(config, &archive, catalog).await)
 }

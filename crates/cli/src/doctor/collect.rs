@@ -266,9 +266,8 @@ fn stores_here(endpoints: &[Address]) -> Vec<Local> {
         let line = std::fs::read(entry.path().join("cmdline")).unwrap_or_default();
         let words: Vec<String> =
             line.split(|byte| *byte == 0).map(|word| String::from_utf8_lossy(word).into_owned()).collect();
-        let Some(dir) = data_dir(&words).filter(|_| ports.iter().any(|port| names_port(&words, *port))) else {
-            continue;
-        };
+        let Some(dir) = data_dir(&words) else { continue };
+if !ports.iter().any(|port| names_port(&words, *port)) { continue; }
         // The path as the process sees it, which may run in a container.
         let within = entry.path().join("root").join(dir.trim_start_matches('/'));
         let here = if Path::new(&dir).is_absolute() { within } else { entry.path().join("cwd").join(&dir) };
@@ -299,7 +298,8 @@ fn names_port(words: &[String], port: u16) -> bool {
 /// The value of a flag in a command line: `--flag value` or `--flag=value`, with one or two dashes.
 fn value_of(words: &[String], flag: &str) -> Option<String> {
     words.iter().enumerate().find_map(|(at, word)| {
-        let rest = word.trim_start_matches('-').strip_prefix(flag).filter(|_| word.starts_with('-'))?;
+        let rest = word.trim_start_matches('-').strip_prefix(flag)?;
+if !word.starts_with('-') { return None; }
         match rest.strip_prefix('=') {
             Some(value) => Some(value.to_owned()),
             None if rest.is_empty() => words.get(at + 1).cloned(),

@@ -110,7 +110,7 @@ pub(crate) fn run(args: Vec<OsString>) -> Exit {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| format!("cannot start: {error}"))?;
         let (seen, bucket) = runtime.block_on(examine(&args, &subject))?;
-        let running = subject.config.as_ref().filter(|_| args.snapshot.is_none());
+        let running = if args.snapshot.is_none() { subject.config.as_ref() } else { None };
         let queue = running.and_then(|config| runtime.block_on(queue::examine(config)));
         let of_backup = running.map(|config| runtime.block_on(backup::examine(config))).unwrap_or_default();
         Ok((seen, bucket, queue, of_backup))

@@ -199,7 +199,7 @@ fn nested(
         } else {
             let names = keys.iter().filter_map(|(key, _)| key.strip_prefix(above));
             // a key of etcd 2, which later releases ignore
-            let meant = flags::misspelt(&key, names).filter(|_| key != "ca-file");
+            let meant = if key == "ca-file" { None } else { flags::misspelt(&key, names) };
             unknown(given, path, &format!("{name}.{full}"), meant)?;
         }
     }

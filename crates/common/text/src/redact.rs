@@ -105,7 +105,7 @@ fn find_in_urls(text: &str, secrets: &mut Vec<Range<usize>>) {
 /// The password or token in a URL without its scheme. A password may contain `/` and `@`, as keys of S3 do.
 fn find_password(url: &str, is_web: bool) -> Option<Range<usize>> {
     let authority = &url[..url.find('/').unwrap_or(url.len())];
-    let colon = authority.find(':').filter(|_| !url.starts_with('['));
+    let colon = if url.starts_with('[') { None } else { authority.find(':') };
 
     match (authority.rfind('@'), colon) {
         (Some(at), Some(colon)) if colon < at => {

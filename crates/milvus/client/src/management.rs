@@ -47,7 +47,7 @@ pub(crate) async fn get(milvus: &MilvusSettings, path: &str) -> Result<Value> {
 
 /// The user and the password, if the management API may get them.
 pub fn find_login(milvus: &MilvusSettings) -> Option<(String, Secret)> {
-    milvus.user.clone().zip(milvus.password.clone()).filter(|_| may_get_password(milvus))
+    if may_get_password(milvus) { milvus.user.clone().zip(milvus.password.clone()) } else { None }
 }
 
 /// The password goes only to the host that gets it anyway, and with no less encryption.

@@ -120,7 +120,7 @@ impl QueueConfig {
             Self::Woodpecker => vec![("woodpecker.storage.type", "minio".into())],
             Self::LocalWoodpecker { path } => {
                 let below = Path::new(objects_root.trim_matches('/')).join("wp");
-                let root = path.ancestors().nth(below.components().count()).filter(|_| path.ends_with(&below));
+                let root = if path.ends_with(&below) { path.ancestors().nth(below.components().count()) } else { None };
                 let root = root.map(|root| ("woodpecker.storage.rootPath", root.display().to_string()));
                 [("woodpecker.storage.type", "local".into())].into_iter().chain(root).collect()
             }

@@ -194,7 +194,7 @@ pub(crate) async fn check_answers(
         return Ok(());
     }
 
-    let present = replayed.sample.present().filter(|_| !searched.rows_expire);
+    let present = if searched.rows_expire { None } else { replayed.sample.present() };
     let mut count = async |expression| {
         let counted = search::count_matching(milvus, name, expression).await;
         search::unless_invalid("the lookup of replayed keys", counted, &mut searched.not_done)

@@ -47,7 +47,7 @@ impl Worker {
             refuse_rejecting_store(error, &signs_of_life)?;
         }
 
-        let setback = find_setback(store.as_ref().ok(), state).filter(|_| !point.is_beside);
+        let setback = if point.is_beside { None } else { find_setback(store.as_ref().ok(), state) };
         let mut live = match store {
             Ok(store) => Ok(self.examine_live(&store, state, point).await?),
             Err(error) => Err(format!("{}: {}", self.config.source.endpoints.join(","), error.cause)),
@@ -114,7 +114,7 @@ impl Worker {
 
         if point.at.is_none() || point.is_rehearsal {
             self.examine_bucket(&mut live).await;
-            if let Some(queue) = self.point(point)?.queue().filter(|_| !point.is_rehearsal) {
+            if let Some(queue) = self.point(point)?.queue() && !point.is_rehearsal {
                 match store.has_queue(&self.config, &queue).await {
                     Ok(has_queue) => live.lacks_queue = !has_queue,
                     Err(error) if error.kind == ErrorKind::SourceUnusable => live.queue_damage = Some(error.cause),

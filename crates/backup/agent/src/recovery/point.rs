@@ -174,9 +174,8 @@ impl RecoveredPoint<'_> {
     /// Whether a restore would keep Milvus's queue by itself.
     #[boxed(?Send)]
     pub(super) async fn finds_queue_to_keep(&self) -> bool {
-        let Some(queue) = self.queue().filter(|_| !self.can_replace_queue() && !self.choice.is_beside) else {
-            return false;
-        };
+        let Some(queue) = self.queue() else { return false };
+if self.can_replace_queue() || self.choice.is_beside { return false; }
         let planned = async {
             let scratch = self.scratch()?;
             let mut request = self.request(&scratch, BucketUse::Ignore, QueueTarget::Configured(queue))?;
@@ -338,7 +337,7 @@ impl RecoveredPoint<'_> {
         let is_checked = self.choice.is_in_bucket && bucket_use != BucketUse::Skip;
         let bucket_use = if is_checked { BucketUse::Check } else { bucket_use };
         let milvus = open_bucket(&self.worker.config)?;
-        let old_queue = self.queue().filter(|_| !self.choice.is_beside);
+        let old_queue = if self.choice.is_beside { None } else { self.queue() };
         let old_queue = old_queue.map(|config| OldQueue { config, bucket: Some(milvus.with_root()) });
         // a queue on a volume was moved aside before
         let queue_use = match &queue {
@@ -411,7 +410,8 @@ impl RecoveredPoint<'_> {
 
     /// Returns the folders that this attempt and earlier ones have moved.
     async fn move_queue_aside(&self, label: &str) -> Result<Vec<PathBuf>> {
-        let Some(config) = self.queue().filter(|_| !self.choice.keeps_queue) else { return Ok(Vec::new()) };
+        if self.choice.keeps_queue { return Ok(Vec::new()); }
+let Some(config) = self.queue() else { return Ok(Vec::new()) };
         let Some(path) = config.folder() else { return Ok(Vec::new()) };
         let folders = [path.parent().unwrap_or(Path::new("/")), path];
         let queue = Queue::new(&config, None)?;

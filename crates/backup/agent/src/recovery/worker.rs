@@ -151,7 +151,7 @@ impl Worker {
         };
         let catalog = read_catalog(&self.config).await?;
         // with --partial, the row log may be damaged
-        let timeline = point.timeline.map(TimelineId).filter(|_| !point.is_partial);
+        let timeline = if point.is_partial { None } else { point.timeline.map(TimelineId) };
         let archived = timeline.and_then(|timeline| find_archived_end(&catalog, timeline));
         Ok(Topics { config: &config, prefix, archived, is_newest: point.is_newest }
             .clear(self.timeout(), &self.reporter)
@@ -180,11 +180,11 @@ impl Worker {
         let mut collections = match point.zip(plan.as_ref()) {
             Some((point, plan)) => {
                 let mut collections = Expected::of_plan(plan);
-                for loss in plan.not_restored.iter().filter(|_| point.is_partial) {
+                if point.is_partial { for loss in &plan.not_restored {
                     let Loss::Objects(incomplete) = loss else { continue };
                     collections.retain(|collection| collection.name.to_string() != incomplete.name);
                     verified.failed.push(incomplete.to_string());
-                }
+                } }
                 collections
             }
             None => LiveStore::read(&self.config, &self.order.root).await?.collections(),

@@ -247,7 +247,7 @@ impl Follower {
 
         let responding = round.map(|_| self.backup.source.clone());
         let is_confirmed = self.read_channels(responding.as_ref()).await?;
-        let round = round.filter(|_| is_confirmed);
+        let round = if is_confirmed { round } else { None };
         if self.follow_switches().await? {
             // the new queue is not read to its end yet
             return Ok(());

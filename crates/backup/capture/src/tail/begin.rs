@@ -235,12 +235,12 @@ impl<'a> Run<'a> {
             let modified_since = tracker.has_any_in_use().then_some(last_complete);
             let mut tracker = begun(tracker, revision, History::AfterGap).await?;
             resume_unchanged_absences(&mut tracker, &full)?;
-            if let Some(complete) = self.writer.catalog().current().mirrored_to.filter(|_| tracker.has_assumed_uses()) {
+            if let Some(complete) = self.writer.catalog().current().mirrored_to && tracker.has_assumed_uses() {
                 let anew = referenced_after(&full.downloaded, tracker.references(), |_| Some(complete))?;
                 tracker.doubt_assumed_uses(complete, |path| anew.contains(path));
             }
             let are_losses_named = !self.writer.catalog().timelines().any(Timeline::lacks_more_than_named);
-            if let Some(restored_to) = restored_to.filter(|_| are_losses_named) {
+            if are_losses_named && let Some(restored_to) = restored_to {
                 let mut anew = referenced_after(&full.downloaded, tracker.references(), |_| Some(restored_to))?;
                 // the restored point may have lacked an object, while an earlier timeline has one of that name
                 let missing = self.writer.catalog().timelines().flat_map(Timeline::missing_objects);
@@ -360,7 +360,8 @@ impl<'a> Run<'a> {
         let backup = self.backup;
         let catalog = self.writer.catalog();
         let files = shards::pending_receipts(backup.bucket(), catalog).await?;
-        let Some(mirror) = self.mirror.as_mut().filter(|_| !files.is_empty()) else { return Ok(()) };
+        if files.is_empty() { return Ok(()); }
+let Some(mirror) = self.mirror.as_mut() else { return Ok(()) };
 
         let effect = "the copies of the shards are not adopted, and this backup copies all objects itself";
         if !catalog.is_format_2() {
@@ -467,6 +468,6 @@ fn contradicts(timeline: &Timeline, full: &FullSnapshot) -> bool {
 pub(super) fn anchor_of(full: &FullSnapshot) -> ResumePoint {
     // during a compaction up to its revision, a snapshot and a watch need not have the same deletions
     let is_comparable = full.downloaded.digest.compact_revision < full.downloaded.revision.0;
-    let digest = full.end.filter(|_| is_comparable);
+    let digest = if is_comparable { full.end } else { None };
     ResumePoint { cluster: full.downloaded.member.cluster, revision: full.downloaded.revision, digest }
 }

@@ -261,7 +261,7 @@ impl Run<'_> {
         {
             self.rebuild_index();
         }
-        if let Some(mirror) = self.mirror.as_mut().filter(|_| self.is_source_known) {
+        if self.is_source_known && let Some(mirror) = &mut self.mirror {
             mirror.pump();
             if mirror.is_due() {
                 let census = &self.collections.census;

@@ -337,7 +337,7 @@ fn fold_all(
     let mut expected = first.next();
     // a replacement does not know the first writer, nor the first format
     let mut lost = first_record::is_replacement(record);
-    if let Some((second, _)) = good.get(&expected).filter(|_| lost) {
+    if lost && let Some((second, _)) = good.get(&expected) {
         catalog.format = second.v.saturating_sub(matches!(second.what, RecordBody::Migrated(_)).into());
     }
     let mut has_gap = false;

@@ -62,7 +62,7 @@ impl Catalog {
             return Err(refused(cause).advise(format!("replace that key too: `{rotate}`")));
         }
 
-        let in_use = after.find_exposure(&self.sealed_to).filter(|_| request.is_backup_running);
+        let in_use = if request.is_backup_running { after.find_exposure(&self.sealed_to) } else { None };
         Ok(KeyPlan { recipients, holds, in_use })
     }
 

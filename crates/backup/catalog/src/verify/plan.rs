@@ -282,7 +282,7 @@ fn add_damage(result: &mut Verified, others: &mut Others, file: &DamagedFile) {
     if others.len() < DAMAGED_NAMED_MAX {
         others.entry(file.path.clone()).or_insert_with(|| file.clone());
     }
-    for one in file.uses.iter().filter(|_| !others.contains_key(&file.path)) {
+    if !others.contains_key(&file.path) { for one in &file.uses {
         match result.unnamed.binary_search_by_key(&one.timeline, |all| all.timeline) {
             Ok(at) => {
                 let all = &mut result.unnamed[at];
@@ -291,5 +291,5 @@ fn add_damage(result: &mut Verified, others: &mut Others, file: &DamagedFile) {
             }
             Err(at) => result.unnamed.insert(at, *one),
         }
-    }
+    } }
 }

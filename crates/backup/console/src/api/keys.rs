@@ -29,7 +29,7 @@ pub(super) async fn keys(call: Call) -> RouteResult {
         .await?;
     let mut entries = BTreeMap::<(&[u8], bool), (usize, usize)>::new();
     for (key, len) in &sizes {
-        let slash = key[prefix.len()..].iter().position(|byte| *byte == b'/').filter(|_| find.is_empty());
+        let slash = if find.is_empty() { key[prefix.len()..].iter().position(|byte| *byte == b'/') } else { None };
         let (count, bytes) =
             entries.entry((slash.map_or(key, |at| &key[..=prefix.len() + at]), slash.is_some())).or_default();
         (*count, *bytes) = (*count + 1, *bytes + len);

@@ -52,7 +52,7 @@ pub(super) fn check(own: &str, neighbors: &[Neighbor], options: &Options) -> Res
                 "` with that archive, its server and --replace"
             )));
         }
-        if let Some(prefix) = neighbor.other_topic_prefix.as_ref().filter(|_| is_named) {
+        if is_named && let Some(prefix) = &neighbor.other_topic_prefix {
             return Err(refusal(format!("the collections of {name} reference topics that {own} would not use"))
                 .advise(format!("set msgChannel.chanNamePrefix.cluster of {own} to {}", printable(prefix))));
         }

@@ -81,7 +81,7 @@ impl Recovery<'_> {
         };
 
         journal.choice = self.options.choice.clone();
-        if let Some(earlier) = unfinished.filter(|_| is_half_restored) {
+        if is_half_restored && let Some(earlier) = unfinished {
             // the first attempt has moved the original data aside
             journal.undo_timeline = earlier.undo_timeline;
             journal.began_secs = earlier.began_secs;

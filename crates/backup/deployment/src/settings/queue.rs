@@ -121,7 +121,7 @@ impl Layers {
             self.get_filled(&format!("kafka.consumer.{option}")).or_else(|| self.get_filled(common))
         };
         let of_tls = |name: &str, common: &str| {
-            let common = self.get_path(common).filter(|_| self.is_on("kafka.ssl.enabled"));
+            let common = if self.is_on("kafka.ssl.enabled") { self.get_path(common) } else { None };
             self.get_path(&format!("kafka.consumer.ssl.{name}")).or(common)
         };
         let protocol = option("security.protocol", "kafka.securityProtocol").unwrap_or_default().to_uppercase();

@@ -111,7 +111,7 @@ impl Layers {
             region: self.get_filled("minio.region").map(str::to_owned),
             access,
             uses_virtual_host: needs_host || self.is_on("minio.useVirtualHost"),
-            ca_file: self.get_path("minio.ssl.tlsCACert").or_else(of_process).filter(|_| uses_tls),
+            ca_file: if uses_tls { self.get_path("minio.ssl.tlsCACert").or_else(of_process) } else { None },
         }))
     }
 
@@ -139,7 +139,7 @@ impl Layers {
 
     /// The account is a part of the host name. A connection string replaces the settings, unless an identity is used.
     fn resolve_azure(&self, address: &str, keys: Option<Login>, endpoint: &mut String) -> BucketAccess {
-        let string = self.environment.get("AZURE_STORAGE_CONNECTION_STRING").filter(|_| keys.is_some());
+        let string = if keys.is_some() { self.environment.get("AZURE_STORAGE_CONNECTION_STRING") } else { None };
         let field = |name: &str| string?.split(';').find_map(|pair| pair.trim().strip_prefix(name)?.strip_prefix('='));
         let account = field("AccountName").map_or_else(|| self.get_or("minio.accessKeyID", ""), str::to_owned);
 

@@ -210,7 +210,7 @@ impl Planner<'_> {
             self.reader.notes.push(format!("the aliases of {source} are not changed: {aliases}"));
         }
 
-        let partition = self.reader.wanted.partition.clone().filter(|_| !is_renamed);
+        let partition = if is_renamed { None } else { self.reader.wanted.partition.clone() };
         let mut job = StagedCollection {
             partition,
             replace: self.request.replace,

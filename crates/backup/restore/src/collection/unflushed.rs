@@ -304,7 +304,7 @@ impl Reader<'_> {
                 }
                 Ok(segments) => segments,
             };
-            if let Some(later) = rows.left_out.later_rows.get(&id).filter(|_| !is_partition) {
+            if !is_partition && let Some(later) = rows.left_out.later_rows.get(&id) {
                 collection.verdict.omits_writes = true;
                 self.warn(&name, CollectionWarning::LaterSchema { rows: *later, revision: collection.revision });
             }
@@ -382,7 +382,7 @@ impl<'a> Conversion<'a> {
         };
 
         let time_ms = millis_of(message.time);
-        if let Some(end_ms) = self.cut.shared_end_ms.filter(|_| written.path.partition.0 <= 0) {
+        if let Some(end_ms) = self.cut.shared_end_ms && written.path.partition.0 <= 0 {
             if time_ms > end_ms {
                 return Vec::new();
             }

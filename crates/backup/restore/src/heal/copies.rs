@@ -135,7 +135,7 @@ impl<'a> CopyFinder<'a> {
 
             open.retain(|one| {
                 let is_same = |key: &&Bytes| then.pairs.get(*key) == self.checked.keys.pairs.get(*key);
-                let entry = one.used_at(timeline, revision).filter(|_| one.keys.iter().all(is_same));
+                let entry = if one.keys.iter().all(is_same) { one.used_at(timeline, revision) } else { None };
                 entry.map(|entry| proven.insert(one.file.path.clone(), Ok(entry.clone()))).is_none()
             });
         }

@@ -115,7 +115,7 @@ impl History {
 
     /// Names revisions that need not be read, unless a Milvus has appeared before them or keys are selected.
     pub fn may_skip(&mut self, revisions: Option<WithoutMilvus>) {
-        self.skippable = revisions.filter(|_| self.query.keys.is_none());
+        self.skippable = if self.query.keys.is_none() { revisions } else { None };
     }
 
     /// Whether a Milvus was among the keys so far.
@@ -125,9 +125,8 @@ impl History {
 
     /// The names of the collections at the last revision that was read, unless the selected collection is known.
     pub fn list_other_collections(&self) -> Vec<String> {
-        let Some(wanted) = self.query.collection.as_ref().filter(|_| self.selected.is_empty()) else {
-            return Vec::new();
-        };
+        if !self.selected.is_empty() { return Vec::new(); }
+let Some(wanted) = &self.query.collection else { return Vec::new() };
         let all = self.milvus.collections();
         let is_known = all
             .iter()

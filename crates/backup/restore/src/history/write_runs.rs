@@ -80,7 +80,7 @@ impl WriteRuns {
 
     /// The same for upserts. Every application upserts, so there is none unless the query looks for something.
     pub fn largest_upsert(&self, query: &HistoryQuery) -> Option<WriteRun> {
-        find_largest(&self.upserts).filter(|_| query.collection.is_some() || !query.kinds.is_empty())
+        if query.collection.is_some() || !query.kinds.is_empty() { find_largest(&self.upserts) } else { None }
     }
 }
 

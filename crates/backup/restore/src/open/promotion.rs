@@ -35,7 +35,7 @@ impl Opened {
             checked.ok_or_else(|| Error::new(ErrorKind::Internal, "the objects to promote are not known yet"))?;
 
         let is_new = self.state.promoted_to.as_ref() != Some(&address);
-        if let Some(other) = self.state.promoted_to.as_ref().filter(|_| is_new && self.bucket.has_exports()) {
+        if let Some(other) = &self.state.promoted_to && is_new && self.bucket.has_exports() {
             let cause = format!("{} is being promoted to {other}", self.path().display());
             return Err(Error::new(ErrorKind::Request, cause).advise("pass that address to --promote"));
         }
@@ -45,7 +45,7 @@ impl Opened {
             Err(error) if error.is_missing_bucket() => to.create_bucket().await.map(|()| PagedMap::new())?,
             listed => listed?,
         };
-        if let Some(example) = present.keys().next().filter(|_| is_new) {
+        if is_new && let Some(example) = present.keys().next() {
             let cause = format!("{address} is not empty: it contains {example}");
             return Err(Error::new(ErrorKind::Request, cause).advise("pass an empty bucket to --promote"));
         }

@@ -136,7 +136,7 @@ impl ServedObjects {
             Selection::Key(key) => known.point.is_none() || known.table.entries.contains_key(key),
             Selection::Prefix(prefix) => known.listed.as_deref().is_some_and(|listed| prefix.starts_with(listed)),
         };
-        known.point.clone().filter(|_| !is_known)
+        if is_known { None } else { known.point.clone() }
     }
 
     async fn load_from(&self, lookup: &Lookup, point: &IndexedPoint, names: Selection<'_>) -> Result<()> {

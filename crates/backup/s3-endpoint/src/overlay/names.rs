@@ -136,7 +136,7 @@ impl Names {
         let mut last = after.to_owned();
         let mut rest = self.from(prefix.max(after));
         while let Some((key, object)) = rest.next().filter(|(key, _)| key.starts_with(prefix)) {
-            let end = key[prefix.len()..].find(delimiter).filter(|_| !delimiter.is_empty());
+            let end = if delimiter.is_empty() { None } else { key[prefix.len()..].find(delimiter) };
             let common = end.map(|at| &key[..prefix.len() + at + delimiter.len()]);
             let name = common.unwrap_or(&key);
             if key.as_str() > after && name != last {

@@ -79,7 +79,7 @@ impl Table {
             for row in database.begin_read()?.open_table(RECORDS)?.iter()? {
                 let (name, value) = row?;
                 let (checksum, json) = value.value();
-                let record = serde_json::from_slice(json).ok().filter(|_| crc32c::crc32c(json) == checksum);
+                let record = if crc32c::crc32c(json) == checksum { serde_json::from_slice(json).ok() } else { None };
                 visit(record.ok_or_else(|| redb::Error::Corrupted(format!("record {}", name.value())))?);
             }
             Ok(database)

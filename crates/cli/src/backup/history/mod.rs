@@ -289,7 +289,7 @@ impl Printer {
             return stream(&format!("{line}\n"));
         }
         let at = entry.at;
-        let root = entry.what.in_milvus().filter(|_| self.drops.names_roots);
+        let root = if self.drops.names_roots { entry.what.in_milvus() } else { None };
         let root = root.map(|event| format!("{}: ", eyrie_text::printable(&event.root))).unwrap_or_default();
         let timeline =
             if at.timeline == self.drops.current { String::new() } else { format!(" of timeline {}", at.timeline) };

@@ -73,7 +73,7 @@ pub(super) fn for_agent(mut bucket: BucketConfig, folder: &Path, is_of_user: boo
         secrets.insert(name.to_owned(), source.resolve().map_err(|error| wrong(error.cause))?.reveal().to_owned());
         *source = SecretSource::File(folder.join(name));
     }
-    if let Some(path) = bucket.ca_file.as_mut().filter(|_| is_of_user) {
+    if is_of_user && let Some(path) = bucket.ca_file.as_mut() {
         let pem = eyrie_text::read(path).map_err(|error| wrong(format!("{}: {error}", path.display())))?;
         secrets.insert(CA_FILE.to_owned(), pem);
         *path = folder.join(CA_FILE);

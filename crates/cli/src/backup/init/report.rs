@@ -93,7 +93,7 @@ pub(super) fn conclude(prepared: &Prepared, outcome: &Outcome, rehearsal: &Rehea
         _ => {}
     }
 
-    let obstacle = find_obstacle(&prepared.findings, rehearsal).filter(|_| outcome.is_healthy);
+    let obstacle = if outcome.is_healthy { find_obstacle(&prepared.findings, rehearsal) } else { None };
     match &obstacle {
         Some((cause, next)) => {
             line(&format!("NOT PROTECTED YET: the backup is running, but {cause}.\n  Next: {next}."))

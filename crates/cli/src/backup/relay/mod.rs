@@ -23,7 +23,7 @@ use crate::run::PendingSignals;
 pub(super) fn run_beside_agent(args: &[OsString]) -> Exit<()> {
     let words: Vec<&str> = args.iter().map_while(|word| word.to_str()).collect();
     let output = plan::find_output(&words);
-    let command = RelayedCommand::plan(&words).filter(|_| words.len() == args.len());
+    let command = if words.len() == args.len() { RelayedCommand::plan(&words) } else { None };
     let Some(command) = command else {
         return plan::check_local_flags(&words).or_refuse(output);
     };
@@ -72,7 +72,7 @@ pub(super) fn find_installation() -> Result<Option<Installation>> {
         return Ok(None);
     }
     let mut found = Installation::of_folder(Path::new("."))?;
-    if let Some(installation) = found.as_ref().filter(|_| Path::new(HOST_CONFIG).exists()) {
+    if let Some(installation) = &found && Path::new(HOST_CONFIG).exists() {
         let cause =
             format!("this folder belongs to two Milvus installations: {installation}, and that of {HOST_CONFIG}");
         return Err(Error::new(ErrorKind::Unsupported, cause).advise(format!(

@@ -84,7 +84,7 @@ impl RelayedCommand {
         let mut needs = Needs {
             asks_agent,
             writes_objects: restores_collections || matches!(verb, "heal" | "undo"),
-            found_key: locate_file(KEY_FILE).filter(|_| may_use_found_key),
+            found_key: if may_use_found_key { locate_file(KEY_FILE) } else { None },
             time_zone: find_time_zone(),
             has_terminal: std::io::stdin().is_terminal() && std::io::stdout().is_terminal(),
             ..Needs::default()

@@ -71,7 +71,7 @@ impl<'a> Profiles<'a> {
         let settings = self.sections.get(&format!("profile {name}")).ok_or_else(missing)?;
         // the keys of a source profile count before its own role
         let is_source_with_keys = roles > 0 && settings.contains_key("aws_access_key_id");
-        if let Some(role) = settings.get("role_arn").filter(|_| !is_source_with_keys) {
+        if !is_source_with_keys && let Some(role) = settings.get("role_arn") {
             return self.assume(name, role, settings, roles).await.map(Some);
         }
 
@@ -115,7 +115,7 @@ impl<'a> Profiles<'a> {
         let session = settings.get("role_session_name").map_or("eyrie", String::as_str).to_owned();
         let region = self.services.context.env_var("AWS_REGION").or_else(|| settings.get("region").cloned());
         // only the partition `aws` has a global token service
-        let region = region.filter(|_| !role.starts_with("arn:aws:"));
+        let region = if role.starts_with("arn:aws:") { None } else { region };
         if let Some(token) = settings.get("web_identity_token_file") {
             let mut provider = AssumeRoleWithWebIdentityCredentialProvider::with_config(role.into(), token.into());
             if let Some(region) = region {

@@ -61,7 +61,7 @@ pub(crate) fn identity(
     let account = find_account(config, env)?;
     // A key and a shared access signature belong to one account.
     let is_of_account = read_first(env, &ACCOUNT_VARIABLES).is_none_or(|named| Some(named) == account);
-    let of_environment = read_first(env, &KEY_VARIABLES).filter(|_| is_of_account);
+    let of_environment = if is_of_account { read_first(env, &KEY_VARIABLES) } else { None };
     let key = config.secret_key.clone().or(of_environment.map(|key| SecretSource::Given(Secret::new(&key))));
     if let Some(key) = key {
         let lacks_account = || StoreError::config("the key of a storage account needs its name: set `access-key`");
@@ -70,7 +70,7 @@ pub(crate) fn identity(
         return Ok(Identity::new(source));
     }
 
-    let signature = env.var("AZURE_STORAGE_SAS_TOKEN").filter(|_| is_of_account);
+    let signature = if is_of_account { env.var("AZURE_STORAGE_SAS_TOKEN") } else { None };
     let given = signature.map(|token| Credential::with_sas_token(&token));
     let given = given.or_else(|| Some(Credential::with_bearer_token(&env.var("AZURE_STORAGE_BEARER_TOKEN")?, None)));
     Ok(Identity::new(Tokens { given, services: Services::new(http, env)? }))

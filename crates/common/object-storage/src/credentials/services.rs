@@ -126,7 +126,7 @@ impl Sender {
     async fn exchange(&self, mut request: http::Request<Bytes>) -> reqwest::Result<http::Response<Bytes>> {
         let is_for_sts =
             request.uri().host().is_some_and(|host| host.starts_with("sts.") && host.contains(".amazonaws."));
-        if let Some(sts) = self.sts.as_ref().filter(|_| is_for_sts) {
+        if is_for_sts && let Some(sts) = &self.sts {
             let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
             *request.uri_mut() = format!("{sts}{query}").parse().unwrap_or_else(|_| sts.clone());
         }

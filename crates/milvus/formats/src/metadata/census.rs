@@ -190,7 +190,8 @@ impl Census {
         let (prefix, CensusKey::FirstBinlogs(collection, segment)) = classify(key)? else { return None };
         let instance = self.instances.get(prefix)?;
         let ids = (collection, segment);
-        let binlog = find_repeated_binlog(value).filter(|_| !instance.repeated_binlogs.contains_key(&ids))?;
+        let binlog = find_repeated_binlog(value)?;
+if instance.repeated_binlogs.contains_key(&ids) { return None; }
         let is_appended = !is_new_key && !instance.importing_segments.contains(&ids);
         (is_appended || instance.open_segments.contains_key(&ids)).then_some(DoubledSegment {
             collection,
@@ -491,7 +492,8 @@ fn classify(key: &[u8]) -> Option<(&str, CensusKey<'_>)> {
         return Some((prefix, CensusKey::Segment(CollectionId(grandparent), SegmentId(id))));
     }
 
-    let (folder, collection) = split_number(folder).filter(|_| id == 0)?;
+    let (folder, collection) = split_number(folder)?;
+if id != 0 { return None; }
     let prefix = folder.strip_suffix("/datacoord-meta/binlog")?;
     Some((prefix, CensusKey::FirstBinlogs(CollectionId(collection), SegmentId(parent))))
 }

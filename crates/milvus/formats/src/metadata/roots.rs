@@ -103,7 +103,7 @@ impl Roots {
     /// release may have added such a part.
     fn is_in_unknown_part(&self, key: &str) -> bool {
         let is_part = |name: &str| ["meta", "kv", "config", "woodpecker", "wp", &self.meta, &self.kv].contains(&name);
-        let rest = below_root(key, &self.root).filter(|_| !matches!(self.root.as_str(), "" | "/"));
+        let rest = if !matches!(self.root.as_str(), "" | "/") { below_root(key, &self.root) } else { None };
         // Woodpecker may have begun to write since these roots were found
         rest.is_some_and(|rest| !rest.split('/').any(is_part) && !has_woodpecker_form(rest))
     }

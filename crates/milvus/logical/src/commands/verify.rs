@@ -205,7 +205,7 @@ async fn compare_contents(
             found.recorded += 1;
         }
     }
-    if let Some(with) = with.filter(|_| found.recorded > 0) {
+    if let Some(with) = with && found.recorded > 0 {
         store.bucket().put(&name.manifest(), with.to_bytes()).await?;
     }
     Ok(())

@@ -190,7 +190,8 @@ impl Section<'_> {
     /// A value of this section, or else the inherited one.
     fn text(&self, key: &str) -> Option<String> {
         let inherited = || {
-            let from = self.inherits.filter(|_| key != "rootPath")?;
+            let from = self.inherits?;
+if key == "rootPath" { return None; }
             self.get.text(&format!("{from}.{key}"))
         };
         self.own(key).or_else(inherited)
@@ -327,7 +328,7 @@ fn set_credentials(section: &Section<'_>, provider: Provider, kind: &str, by_mac
     match provider {
         Provider::Gcs => {
             // Sample files for `gcp` name a file that does not exist; milvus-backup ignores it with IAM, too.
-            let file = section.text("auth.credentialsFile").filter(|_| !(by_machine && kind == "gcp"));
+            let file = if !(by_machine && kind == "gcp") { section.text("auth.credentialsFile") } else { None };
             config.secret_key = file.map(|file| SecretSource::File(PathBuf::from(file)));
         }
         Provider::Azure => {

@@ -39,7 +39,7 @@ impl ProgressStore {
         let saved =
             files.iter().flatten().filter_map(|bytes| serde_json::from_slice::<Saved<PassProgress>>(bytes).ok());
         let newest = saved.filter(|saved| saved.address == address).max_by_key(|saved| saved.at_ms)?;
-        newest.progress.filter(|_| is_recent(newest.at_ms))
+        if is_recent(newest.at_ms) { newest.progress } else { None }
     }
 
     /// Writes the file on this machine; `None` ends the pass.

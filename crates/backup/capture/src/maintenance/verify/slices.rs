@@ -126,13 +126,13 @@ impl Pass {
             progress.suspects.extend(suspects);
             let coverage = Coverage::AfterSlices(progress.clone());
             let found = verify_state(archive, CheckDepth::Structure, Some(coverage), reporter).await?;
-            failure = found.describe_unseen().filter(|_| !found.is_damaged());
+            failure = if found.is_damaged() { None } else { found.describe_unseen() };
             // an index that was repaired meanwhile has objects which the plan lacked
             is_last = queue.is_index_whole || found.is_damaged();
             report = Some(found);
         } else if !suspects.is_empty() || !queue.is_index_whole {
             let found = examine(archive, suspects, &mut progress, reporter).await?;
-            failure = found.describe_unseen().filter(|_| progress.suspects.len() > FINDINGS_LISTED_MAX);
+            failure = if progress.suspects.len() > FINDINGS_LISTED_MAX { found.describe_unseen() } else { None };
             report = Some(found);
         }
 

@@ -262,7 +262,8 @@ impl ObjectTracker {
     }
 
     fn expected_path_of(&self, real: &str) -> Option<String> {
-        let first = self.milvus.first().filter(|_| self.may_use_other_folders())?;
+        let first = self.milvus.first()?;
+if !self.may_use_other_folders() { return None; }
         expected_path(&first.objects_at().prefix(), real)
     }
 

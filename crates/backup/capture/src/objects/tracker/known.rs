@@ -156,7 +156,7 @@ impl Known {
                     is_assumed: open.is_some_and(|one| one.from == Revision(1))
                         && entry.uses.iter().any(|one| one.timeline < timeline),
                     used_to: uses().map(|one| one.to.unwrap_or(newest.max(one.from))).max(),
-                    replaces_at: uses().map(|one| one.from).min().filter(|_| known.used_to.is_some()),
+                    replaces_at: if known.used_to.is_some() { uses().map(|one| one.from).min() } else { None },
                     content: Some(Content {
                         is_damaged: catalog.is_damaged(&entry.stored.path),
                         may_be_cut: suspects.may_be_cut(&path),

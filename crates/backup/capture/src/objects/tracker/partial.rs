@@ -141,7 +141,7 @@ impl ObjectTracker {
             Some(comparison) => self.release_others(comparison, &mut partial.loaded, count),
             None => false,
         };
-        if let Some(from) = partial.doubted_from.filter(|_| is_done) {
+        if is_done && let Some(from) = partial.doubted_from {
             self.release(from);
         }
         self.partial = (!is_done).then_some(partial);

@@ -147,7 +147,7 @@ impl ObjectTracker {
             let is_last_attempt = open.is_holding && open.misses + 1 >= MISSES_UNTIL_LOST;
             let requires_len = open.requires_len(&path, content.as_ref());
             let takes_cut = is_last_attempt && open.was_needed && content.is_none();
-            let len = open.len.filter(|_| what == What::Object);
+            let len = if what == What::Object { open.len } else { None };
             wanted.push(Wanted { path, what, before, len, requires_len, takes_cut });
         }
         wanted

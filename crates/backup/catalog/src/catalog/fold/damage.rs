@@ -108,7 +108,7 @@ impl Catalog {
     fn forget_damaged_objects(&mut self, verified: &Verified) {
         self.damaged_unnamed.remove(&verified.full);
         let Some((line, full)) = self.full(verified.full) else { return };
-        let rows = line.rows.needed(full.taken.revision, verified.up_to).filter(|_| verified.damaged.len() < NAMED_MAX);
+        let rows = if verified.damaged.len() < NAMED_MAX { line.rows.needed(full.taken.revision, verified.up_to) } else { None };
         let rows: Vec<StoredPath> = rows.map(|one| one.file.stored.path.clone()).collect();
         let line = line.id;
         let from = full.taken.revision;

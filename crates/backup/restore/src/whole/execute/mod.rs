@@ -112,7 +112,7 @@ impl PreparedRestore {
             tokio::task::spawn_blocking(move || write_metadata(&to, unnamed, &Restored { keys, buckets })).await??;
             plan.warnings.extend(owners.finish());
         }
-        if let Some(target) = objects.target.filter(|_| request.shard.is_none()) {
+        if let Some(target) = objects.target && request.shard.is_none() {
             plan.notes.important.extend(shards::remove_receipts(&target.bucket, &objects.receipts).await);
         }
 

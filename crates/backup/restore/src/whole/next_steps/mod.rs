@@ -90,7 +90,7 @@ impl serde::Serialize for NextStep {
 impl PreparedRestore {
     /// The steps after a restore of metadata.
     pub(super) fn after_metadata(&self, metadata: &MetadataTarget) -> Vec<NextStep> {
-        let changes = self.request.changes.as_ref().filter(|_| !self.plan.milvus.is_empty());
+        let changes = if self.plan.milvus.is_empty() { None } else { self.request.changes.as_ref() };
         let empties_queue =
             changes.is_some() && !self.step_context.keeps_queue && !self.step_context.queue_steps.is_empty();
         let mut steps = Vec::from_iter(empties_queue.then(|| self.queue_choice()));
@@ -204,7 +204,7 @@ impl PreparedRestore {
             }
         };
 
-        let client_url = self.client_url().filter(|_| to.initial_members.len() == 1);
+        let client_url = if to.initial_members.len() == 1 { self.client_url() } else { None };
         let client_urls = client_url.map(|url| format!(" --listen-client-urls {url} --advertise-client-urls {url}"));
         let mut details = Vec::new();
         if to.format == DataDirFormat::Etcd && self.request.operation() == Operation::Restore {

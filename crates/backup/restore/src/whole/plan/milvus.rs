@@ -109,7 +109,7 @@ pub(super) fn read(
             notes.push(format!("{refusal}; its keys are restored unmodified, including stale sessions"));
             continue;
         }
-        if let Some(version) = layout.unknown_release().filter(|_| layout.check().is_ok()) {
+        if let Some(version) = layout.unknown_release() && layout.check().is_ok() {
             notes.push(format!(
                 "Milvus {version} is not known to this version of eyrie, which knows {}. All of its keys are \
                  recognized, and are treated as keys of Milvus 3.0. A newer version of eyrie may know more",
@@ -117,7 +117,7 @@ pub(super) fn read(
             ));
         }
         let catalog = Catalog::read(&layout.roots, keys.pairs());
-        let at = objects_at.filter(|_| has_objects);
+        let at = if has_objects { objects_at } else { None };
         let references = at.map(|at| References::of(layout.roots.clone(), at.clone(), keys.pairs()));
         all.push(MilvusInstance { layout, catalog, references, snapshots: MilvusSnapshots::default(), has_objects });
     }

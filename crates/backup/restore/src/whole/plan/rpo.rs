@@ -92,7 +92,7 @@ pub(super) fn metadata_age_ms(
     let protection = catalog.protection();
     let is_newest =
         protection.restorable.as_ref().is_some_and(|one| (one.timeline, one.revision) == (line.id, revision));
-    let of_newest = protection.metadata_rpo_ms(now).filter(|_| is_newest);
+    let of_newest = if is_newest { protection.metadata_rpo_ms(now) } else { None };
     let seen = line.seen.filter(|seen| seen.revision == revision).map(|seen| seen.at_ms);
     let outage = line.outages.iter().find(|outage| (outage.after..outage.until).contains(&revision));
     of_newest.unwrap_or_else(|| now.0.abs_diff(seen.or(outage.map(|outage| outage.from_ms)).unwrap_or(at).0))

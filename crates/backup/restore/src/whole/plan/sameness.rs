@@ -73,7 +73,7 @@ impl<'a> ContentCheck<'a> {
     }
 
     fn archived_proof(&self, entry: &Entry) -> Option<Proof> {
-        entry.proof.filter(|_| self.trusts_index)
+        if self.trusts_index { entry.proof } else { None }
     }
 
     /// A power failure can leave a local file with its size and time, and zeros in place of what was not synced.

@@ -166,7 +166,7 @@ impl RowSource<'_> {
 
         // Binlogs with later writes than the messages could have one half of an upsert.
         let stored_ms = UnixMillis(replay.newest_stored_ms(self.clock_ms.unwrap_or(0)).cast_signed());
-        let skew_ms = self.skew_ms().filter(|_| wanted_ms != END);
+        let skew_ms = if wanted_ms == END { None } else { self.skew_ms() };
         let mut warnings = Vec::from_iter(skew_ms.map(RowWarning::ClockAhead));
         if stored_ms > wanted_ms {
             warnings.push(RowWarning::FlushedLater(stored_ms));

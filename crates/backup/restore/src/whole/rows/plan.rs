@@ -77,7 +77,7 @@ impl RowPlanner<'_> {
         warnings: &mut Vec<Warning>,
     ) -> Result<Option<PreparedRows>> {
         let Some(found) = self.find(keys, self.survey.rescued.clone()).await? else {
-            let gap = self.source.gap().filter(|_| !self.milvus.collections.is_empty());
+            let gap = if self.milvus.collections.is_empty() { None } else { self.source.gap() };
             warnings.extend(gap.map(RowWarning::NoLog).map(Warning::Rows));
             return Ok(None);
         };
@@ -272,7 +272,7 @@ impl RowPlanner<'_> {
             return Ok(None);
         }
         let prefix = self.woodpecker_prefix.as_deref();
-        let found = NewWoodpecker::of(self.layout.generation, self.roots, prefix).filter(|_| rows.is_streaming);
+        let found = if rows.is_streaming { NewWoodpecker::of(self.layout.generation, self.roots, prefix) } else { None };
         found.map(Some).ok_or_else(|| {
             let cause = format!(
                 "only Milvus 2.6 or later can switch from {} to Woodpecker: earlier releases do not have Woodpecker",
@@ -394,7 +394,7 @@ impl PreparedRows {
             is_service: self.config == QueueConfig::Woodpecker && self.archived.positions.is_woodpecker_service(),
             woodpecker_prefix: self.woodpecker_prefix.clone(),
             until_ms: *until_ms,
-            end_ms: Some(*until_ms).filter(|_| !self.archived.may_pass_stopped_clock(milvus.clock_ms)),
+            end_ms: (!self.archived.may_pass_stopped_clock(milvus.clock_ms)).then_some(*until_ms),
             cut: self.archived.cut,
             files: files.len() as u64,
             bytes: files.iter().map(|one| one.file.stored.len).sum(),

@@ -133,7 +133,7 @@ impl Upload {
 /// The MD5 in the entity tag of a part.
 fn sum_of(mark: &str) -> Option<u128> {
     let digits = mark.trim_matches('"');
-    u128::from_str_radix(digits, 16).ok().filter(|_| digits.len() == 32)
+    if digits.len() == 32 { u128::from_str_radix(digits, 16).ok() } else { None }
 }
 
 /// Sends a part with a checksum that the store checks. A CRC-32C is used where it can be: an MD5 takes more time than

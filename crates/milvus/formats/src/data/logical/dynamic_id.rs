@@ -77,7 +77,7 @@ impl DynamicIdSearch {
     /// The ID, once a file of each group in each segment was added; `None` if the choice would change values.
     pub fn conclude(&self) -> Option<i64> {
         let is_decided = self.possible.len() == 1 || self.possible.is_disjoint(&self.stored);
-        self.possible.last().copied().filter(|_| is_decided)
+        if is_decided { self.possible.last().copied() } else { None }
     }
 
     fn add_column(&mut self, id: i64, name: &str) {

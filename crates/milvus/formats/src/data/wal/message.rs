@@ -128,7 +128,7 @@ impl<'m> LogMessage<'m> {
 }
 
 fn of_request(payload: &[u8]) -> (u64, Body) {
-    let base = read_bytes(payload, BASE).next().filter(|_| fields(payload).all(|field| field.is_ok()));
+    let base = if fields(payload).all(|field| field.is_ok()) { read_bytes(payload, BASE).next() } else { None };
     let Some(base) = base else { return (0, Body::Unreadable) };
     let time = read_number(base, TIME_OF_BASE);
 

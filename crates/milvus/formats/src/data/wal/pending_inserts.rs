@@ -45,7 +45,7 @@ impl PendingSegment {
 impl PendingInserts {
     /// Takes a request of this physical channel.
     pub fn add(&mut self, physical: &str, request: &Request<Body>) {
-        for body in request.messages.iter().filter(|_| request.is_whole) {
+        if request.is_whole { for body in &request.messages {
             let Body::Insert(rows) = body else { continue };
             let new = || PendingSegment { physical: physical.to_owned(), times: Vec::new(), rows: 0 };
             if rows.count > 0 {
@@ -60,7 +60,7 @@ impl PendingInserts {
                 }
                 times.push(request.time);
             }
-        }
+        } }
     }
 
     /// The segments with inserts before their shard's checkpoint, each with that checkpoint. Forgets those without a shard.

@@ -160,7 +160,7 @@ impl Replay {
 
     /// Whether a request of this physical channel with this time may be one to replay.
     pub fn may_lack(&self, physical: &str, time: HybridTs) -> bool {
-        let shards = self.shards.get(physical).filter(|_| time <= self.until);
+        let shards = if time <= self.until { self.shards.get(physical) } else { None };
         shards.is_some_and(|shards| shards.values().any(|shard| time >= shard.checkpoint))
     }
 
@@ -241,7 +241,7 @@ impl Replay {
     pub fn sample(&mut self, physical: &str, message: &LogMessage<'_>) {
         let (Body::Insert(rows) | Body::Delete(rows)) = message.body else { return };
         let field = self.primary_keys.get(&rows.path.collection);
-        if let Some(field) = field.filter(|_| self.follows_checkpoint(physical, message)) {
+        if let Some(field) = field && self.follows_checkpoint(physical, message) {
             self.replayed.entry(rows.path.collection).or_default().sample.observe(field, message);
         }
     }
@@ -249,7 +249,7 @@ impl Replay {
     /// Whether an insert has a partition or a field that the keys lack, or lacks a field that they require.
     pub fn is_beyond_keys(&self, message: &LogMessage<'_>) -> bool {
         let Body::Insert(rows) = message.body else { return false };
-        let last_field = self.last_fields.get(&rows.path.collection).filter(|_| message.is_streaming);
+        let last_field = if message.is_streaming { self.last_fields.get(&rows.path.collection) } else { None };
         let has_new_field = last_field.is_some_and(|last| message.inserted_fields().any(|field| field > *last));
         let follows_drop = self.is_release_3 && self.schemas.follows_drop(rows.path.collection, message);
         has_new_field || follows_drop || !self.has_partition(&rows.path)
@@ -390,15 +390,15 @@ impl Replay {
     }
 
     fn repeated_period(&self, shard: &Shard) -> Option<Range<HybridTs>> {
-        let oldest = self.delete_order.oldest_flushed(&shard.channel).filter(|_| self.is_streaming)?;
+        if !self.is_streaming { return None; }
+let oldest = self.delete_order.oldest_flushed(&shard.channel)?;
         let limit = HybridTs::from_unix_ms(shard.checkpoint.unix_ms().saturating_sub(REPEATED_DELETES_AGE_MAX_MS));
         Some(oldest.max(limit)..shard.checkpoint).filter(|times| !times.is_empty())
     }
 
     fn follows_checkpoint(&self, physical: &str, message: &LogMessage<'_>) -> bool {
-        let Some(shards) = self.shards.get(physical).filter(|_| message.time <= self.until) else {
-            return false;
-        };
+        let Some(shards) = self.shards.get(physical) else { return false };
+if message.time > self.until { return false; }
         // A checkpoint of the streaming service can be the time of the first write that is not flushed. After an upgrade,
         // that write may be one of the release before.
         let is_inclusive = self.is_streaming || message.is_streaming;
@@ -467,7 +467,7 @@ impl Replay {
                 self.add_log_ends(ends.filter(|end| *end > 0));
                 let level = SegmentLevel::from_number(info.level);
                 let is_live = info.state != SegmentState::DROPPED;
-                if let Some(start) = info.start_position.filter(|_| is_live) {
+                if is_live && let Some(start) = info.start_position {
                     self.starts.insert(*path, (info.insert_channel.clone(), HybridTs(start.timestamp)));
                 }
                 self.delete_order.add_segment(*path, info.insert_channel, level, is_live);

@@ -155,7 +155,7 @@ impl SegmentWriter<'_> {
         let mut found = Vec::new();
         for group in &segment.binlogs {
             let logs = layout::field_logs(segment, item.grouping, FieldId(group.field_id));
-            let log = logs.get(position).filter(|_| logs.len() == self.live.logs.len());
+            let log = if logs.len() == self.live.logs.len() { logs.get(position) } else { None };
             let log = log.ok_or_else(|| self.describe_damage("its fields have different numbers of binlogs"))?;
             found.extend(self.convert_file(&run.read_log_up_to(log, CONVERTED_FILE_LEN_MAX).await?, &rows).await?);
         }

@@ -140,7 +140,7 @@ impl Run<'_> {
 
 /// The time limit that Milvus must apply. A conversion has done that already.
 fn find_limit(item: &Item, segment: &SegmentBackup, conversion: &Conversion) -> Option<u64> {
-    item.until(segment).filter(|_| !conversion.is_needed_for(segment))
+    if conversion.is_needed_for(segment) { None } else { item.until(segment) }
 }
 
 /// Formats an expected row count for messages.

@@ -198,7 +198,7 @@ impl<'r> StagedRestore<'r> {
     /// Chooses the action of the import.
     async fn resume_or_reset(&mut self, found: &Found) -> Result<()> {
         let journal = self.read_journal().await?;
-        let head = journal.head().filter(|_| self.progress.content == self.job.content_hash());
+        let head = if self.progress.content == self.job.content_hash() { journal.head() } else { None };
         let resumed = head.filter(|head| match self.state {
             // its rows cannot be taken back, so the journal has to report what is wrong
             TargetState::PartitionBegun => true,
