@@ -40,7 +40,6 @@ pub struct Jobs {
 /// The progress of a job.
 #[derive(Debug, Serialize)]
 pub struct RunningJob {
-    /// The job.
     #[serde(skip)]
     pub job: Job,
     began_ms: u64,
@@ -65,7 +64,6 @@ pub struct LogLine {
 
 /// Why a job cannot be cancelled.
 #[derive(Debug, thiserror::Error)]
-#[allow(missing_docs, reason = "the message describes each variant")]
 pub enum CancelError {
     #[error("this job cannot be cancelled: it must complete the deletions that it has recorded")]
     MustComplete,

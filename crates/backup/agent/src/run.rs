@@ -69,7 +69,6 @@ pub struct Agent {
 pub struct AgentHandle {
     /// The state of the backup, and the results of jobs.
     pub status: Arc<Status>,
-    /// The jobs.
     pub jobs: JobControl,
     /// Observes the archive and the source for `status`.
     pub monitor: Monitor,
@@ -108,7 +107,6 @@ impl Agent {
         Ok(Self { config, config_word, options, archive, listener, history, handle })
     }
 
-    /// Its handle.
     pub fn handle(&self) -> AgentHandle {
         self.handle.clone()
     }

@@ -9,7 +9,6 @@ use eyrie_state::{LeaseId, Position, Revision, record};
 /// All changes of one revision, in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RevisionChanges {
-    /// The revision.
     pub revision: Revision,
     /// When the backup received the revision; never earlier than the change itself.
     pub received_at: UnixMillis,
@@ -22,7 +21,6 @@ pub struct RevisionChanges {
 pub enum Event {
     /// A key was written.
     Put {
-        /// The key.
         key: Bytes,
         /// Its value; may be empty.
         value: Bytes,
@@ -35,7 +33,6 @@ pub enum Event {
     },
     /// A key was deleted.
     Delete {
-        /// The key.
         key: Bytes,
     },
 }

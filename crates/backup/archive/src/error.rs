@@ -156,7 +156,6 @@ impl ErrorKind {
 /// sources.
 #[derive(Debug, Clone)]
 pub struct Error {
-    /// Kind of error.
     pub kind: ErrorKind,
     /// What failed. Empty if the cause says it.
     pub context: String,

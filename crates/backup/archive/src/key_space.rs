@@ -172,7 +172,6 @@ impl Snapshot {
 /// The live keys at one revision.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KeySpace {
-    /// The revision.
     pub revision: Revision,
     /// When the backup received it, or when it was read from the source.
     pub at_ms: UnixMillis,

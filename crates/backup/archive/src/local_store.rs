@@ -17,7 +17,6 @@ const DATABASES: [(&str, StoreKind); 2] = [("tables.redb", StoreKind::Eyrie), ("
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum StoreKind {
-    /// Eyrie.
     Eyrie,
     /// The etcd inside Milvus.
     Embedded,

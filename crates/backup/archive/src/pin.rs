@@ -76,7 +76,6 @@ impl PinFile {
         format!("{readable}-{}.json", &hash[..16])
     }
 
-    /// The file's path.
     pub fn path(&self) -> &Path {
         &self.path
     }

@@ -30,7 +30,6 @@ pub enum When {
 /// A chosen point in time: the keys of a revision, and the writes up to a time of Milvus.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Point {
-    /// The timeline.
     pub timeline: TimelineId,
     /// The revision of the keys.
     pub revision: Revision,

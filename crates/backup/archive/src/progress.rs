@@ -9,7 +9,6 @@ use crate::without_milvus::WithoutMilvus;
 /// Reports the events of a backup. Called often from the run's own task, so the callback must not block.
 pub type Reporter = progress::Reporter<Event>;
 
-/// An event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     /// A message or warning.
@@ -30,7 +29,6 @@ pub enum Event {
     },
     /// A full snapshot was recorded.
     FullTaken {
-        /// Its revision.
         revision: Revision,
         /// Its live keys.
         keys: u64,
@@ -41,11 +39,8 @@ pub enum Event {
     },
     /// A change-log segment was recorded.
     TailCut {
-        /// Its first revision.
         first: Revision,
-        /// Its last revision.
         last: Revision,
-        /// Its events.
         events: u64,
         /// Age of its first change when it was durable, in milliseconds.
         lag_ms: u64,
@@ -56,7 +51,6 @@ pub enum Event {
     },
     /// The archive has everything up to this revision, the source's latest.
     UpToDate {
-        /// The revision.
         revision: Revision,
         /// Time of the source's response.
         at: UnixMillis,
@@ -85,13 +79,11 @@ pub enum Event {
     },
     /// A run started: the archive has everything up to this revision.
     Begun {
-        /// The revision.
         revision: Revision,
     },
     /// A run started or continued on another timeline: the archive has everything up to this revision, but not all of
     /// it is recoverable with its objects yet.
     Behind {
-        /// The revision.
         revision: Revision,
         /// The latest recoverable revision.
         recoverable: Revision,
@@ -117,14 +109,12 @@ pub enum Event {
     },
     /// The source has a revision that is not archived yet.
     Received {
-        /// The revision.
         revision: Revision,
     },
     /// The verdict on the present, from the catalog. Reported at the start of a run and after each new record.
     Protection(Box<eyrie_catalog::Protection>),
     /// Everything up to this revision is recoverable, objects included.
     Recoverable {
-        /// The revision.
         revision: Revision,
     },
 }

@@ -30,7 +30,6 @@ pub(crate) enum Unclear {
 
 /// A text that is no point in time.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "the messages explain the variants")]
 pub enum TimeError {
     #[error("`{text}` is not a point in time: use {forms}")]
     UnknownForm { text: String, forms: String },

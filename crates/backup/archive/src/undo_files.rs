@@ -8,7 +8,6 @@ use futures::TryStreamExt;
 use super::Archive;
 use crate::Result;
 
-/// Their folder.
 pub const FOLDER: &str = "undo";
 
 /// The files of [`FOLDER`], by their names in it.
@@ -16,7 +15,6 @@ pub const FOLDER: &str = "undo";
 pub struct UndoFiles<'a>(&'a Bucket);
 
 impl Archive {
-    /// Its files of undos.
     pub fn undo_files(&self) -> UndoFiles<'_> {
         UndoFiles(&self.bucket)
     }

@@ -50,7 +50,6 @@ pub struct BackupJob {
 pub(crate) struct FullSnapshot {
     /// The file.
     pub downloaded: DownloadedSnapshot,
-    /// The comparison of the members.
     pub comparison: MemberComparison,
     /// When it was taken.
     pub taken_at: UnixMillis,

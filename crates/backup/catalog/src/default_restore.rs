@@ -15,7 +15,6 @@ pub enum DefaultRestore {
     Revision(Revision),
     /// The last point in time before the store lost all collections.
     BeforeLoss {
-        /// That loss.
         loss: SourceLoss,
         /// Whether that point has all its objects.
         is_complete: bool,

@@ -43,7 +43,6 @@ pub enum ErrorKind {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{}", eyrie_text::error_line(&self.what, "", self.next_step()))]
 pub struct Error {
-    /// Kind of error.
     pub kind: ErrorKind,
     /// What failed and why, without advice.
     pub what: String,

@@ -26,9 +26,7 @@ pub struct Label([u8; LABEL_BYTES_MAX]);
 pub struct Held {
     /// Its name.
     pub label: Label,
-    /// The timeline.
     pub timeline: TimelineId,
-    /// The revision.
     pub revision: Revision,
     /// A restore replays the row log up to this time. Without it, up to the end of the revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]

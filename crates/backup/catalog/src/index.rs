@@ -65,7 +65,6 @@ pub struct Entry {
 /// A range of revisions of one timeline that reference an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReferencedRange {
-    /// The timeline.
     pub timeline: TimelineId,
     /// First revision.
     pub from: Revision,
@@ -84,7 +83,6 @@ pub enum Line {
     Used {
         /// The object.
         source: SourcePath,
-        /// The timeline.
         timeline: TimelineId,
         /// First revision that references it.
         from: Revision,
@@ -93,7 +91,6 @@ pub enum Line {
     Released {
         /// The object.
         source: SourcePath,
-        /// The timeline.
         timeline: TimelineId,
         /// Last revision that references it.
         to: Revision,

@@ -25,7 +25,6 @@ pub enum Archived {
     /// Its keys and the objects that they reference.
     #[strum(to_string = "keys and objects")]
     KeysAndObjects,
-    /// Its keys only.
     #[strum(to_string = "keys only")]
     KeysOnly,
 }

@@ -158,7 +158,6 @@ pub struct PackId(pub u64);
 /// Where the stored bytes of an object begin in a pack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Packed {
-    /// The pack.
     pub pack: PackId,
     /// Offset in bytes.
     pub offset: u64,
@@ -200,9 +199,7 @@ pub fn packed_at(name: &StoredPath) -> Option<Packed> {
 /// Distinguishes several versions of an object with the same path: where its content was first mirrored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Version {
-    /// The timeline.
     pub timeline: TimelineId,
-    /// The revision.
     pub revision: Revision,
 }
 

@@ -22,7 +22,6 @@ const CLEAR: &str = "clear";
 /// What one shard has copied since its last receipt.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receipt {
-    /// The shard.
     pub shard: Shard,
     /// The recipients of the copies.
     pub sealed_to: Vec<String>,

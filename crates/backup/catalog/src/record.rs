@@ -53,7 +53,6 @@ pub struct Record {
     pub archive: ArchiveId,
     /// The current timeline, or the one that this record begins.
     pub timeline: TimelineId,
-    /// The writer of the record.
     pub writer: WriterId,
     /// Time of writing, by the writer's clock.
     pub at_ms: UnixMillis,
@@ -302,16 +301,13 @@ pub struct MemberDigest {
     pub revision: Revision,
     /// The member's compacted revision.
     pub compact_revision: Revision,
-    /// The hash.
     pub hash: u32,
 }
 
 /// A change-log segment: all events of the revisions `first..=last`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Segment {
-    /// First revision.
     pub first: Revision,
-    /// Last revision.
     pub last: Revision,
     /// Time when the first revision was received, by the writer's clock.
     pub first_at_ms: UnixMillis,
@@ -372,7 +368,6 @@ pub struct GapFound {
     pub from: Revision,
     /// Last revision known to be lost.
     pub to: Option<Revision>,
-    /// The cause.
     pub cause: GapCause,
     /// Details as text, including the source's response.
     pub detail: String,
@@ -496,7 +491,6 @@ impl HoleFound {
 /// What the metadata says about a missing object.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct MissingObject {
-    /// Its collection.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub collection: Option<Collection>,
     /// Its size in bytes.

@@ -38,7 +38,6 @@ pub enum Scope {
     /// Metadata and the available objects.
     #[serde(rename = "what_is_there")]
     Partial,
-    /// Metadata only.
     MetadataOnly,
 }
 
@@ -74,7 +73,6 @@ pub enum EndBound {
 /// The files and steps to restore a point in time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct RecoveryPoint {
-    /// The timeline.
     pub timeline: TimelineId,
     /// Where to stop applying the change log.
     pub stop: EndBound,

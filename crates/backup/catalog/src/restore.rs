@@ -21,7 +21,6 @@ pub enum Step {
         stored: Stored,
         /// Expected content.
         plain: Plain,
-        /// Its revision.
         revision: Revision,
     },
     /// Fetch a change-log segment, check both hashes, and apply its revisions after `after`.
@@ -42,7 +41,6 @@ pub enum Step {
     },
     /// Write the data directory of a member.
     WriteMember {
-        /// The member's name.
         name: String,
     },
     /// Compare counts, hashes and sizes with the recorded values.

@@ -25,7 +25,6 @@ use crate::{
 /// A revision and its time, if the catalog knows it. Times within a change-log segment are stored in the segment only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct RevisionPoint {
-    /// The revision.
     pub revision: Revision,
     /// When the revision was received, by the writer's clock.
     pub at_ms: Option<UnixMillis>,
@@ -123,7 +122,6 @@ pub struct UnrecoverableRange {
     pub from: Revision,
     /// Last revision; absent if the range is open.
     pub to: Option<Revision>,
-    /// The cause.
     pub cause: Cause,
 }
 
@@ -134,7 +132,6 @@ pub enum Cause {
     /// They were never read from the source.
     #[error("the revisions were never read from the source: {detail}")]
     Gap {
-        /// The cause.
         cause: GapCause,
         /// Details as text.
         detail: String,
@@ -168,7 +165,6 @@ pub enum RevisionRange {
 /// The recoverable and unrecoverable ranges of a timeline.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct RecoverableRanges {
-    /// The timeline.
     pub timeline: TimelineId,
     /// The ranges in order of revision.
     pub stretches: Vec<RevisionRange>,

@@ -36,9 +36,7 @@ pub enum Completeness {
 /// What a restore of one revision gives.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Verdict {
-    /// The timeline.
     pub timeline: TimelineId,
-    /// The revision.
     pub revision: Revision,
     /// When it was received, if the catalog knows that.
     pub at_ms: Option<UnixMillis>,

@@ -54,7 +54,6 @@ pub enum Part {
 }
 
 impl Check {
-    /// The bytes that the check reads.
     pub fn read_bytes(&self) -> u64 {
         if self.read { self.stored.len } else { 0 }
     }

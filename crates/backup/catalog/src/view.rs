@@ -10,10 +10,8 @@ use crate::{
     spans::RevisionRange,
 };
 
-/// An archive.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ArchiveView {
-    /// The archive's id.
     pub archive: ArchiveId,
     /// Time of creation.
     pub opened_at_ms: UnixMillis,
@@ -41,7 +39,6 @@ pub struct ArchiveView {
     pub unswept: Vec<Seq>,
 }
 
-/// A timeline.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct TimelineView {
     /// Its id.
@@ -54,7 +51,6 @@ pub struct TimelineView {
     pub parent: Option<Branch>,
     /// Why it began, as text.
     pub why: String,
-    /// The source.
     pub source: Source,
     /// All objects that revisions up to this one reference are mirrored.
     pub mirrored_to: Option<Revision>,
@@ -81,7 +77,6 @@ pub struct TimelineView {
 pub struct FullView {
     /// Its record.
     pub seq: Seq,
-    /// Its revision.
     pub revision: Revision,
     /// Time of the snapshot.
     pub taken_at_ms: UnixMillis,

@@ -20,7 +20,6 @@ use crate::events::Events;
 use crate::limits::{HISTORY_RETRY_PAUSE, NAMES_VALID_FOR};
 use crate::ranges::{self, Range};
 
-/// The archive.
 pub(crate) struct FollowedArchive {
     reader: Mutex<Archive>,
     known: watch::Sender<Known>,

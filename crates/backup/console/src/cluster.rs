@@ -19,7 +19,6 @@ pub type Histogram = Vec<(f64, f64)>;
 /// A cluster at one time.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct ClusterView {
-    /// Its members.
     pub members: Vec<MemberView>,
     /// Its active alarms.
     pub alarms: Vec<String>,
@@ -38,7 +37,6 @@ pub struct MemberView {
     pub role: &'static str,
     /// The version of etcd that it reports.
     pub version: Option<String>,
-    /// Its revision.
     pub revision: Option<i64>,
     /// The size of its database.
     pub database_bytes: Option<i64>,
@@ -72,7 +70,6 @@ pub(crate) struct Sample {
     p99_ms: f64,
 }
 
-/// The cluster.
 pub(crate) struct Cluster {
     inspector: Inspector,
     pub(crate) last: Mutex<Option<ClusterView>>,

@@ -28,7 +28,6 @@ pub struct Access {
     pub bucket: String,
     /// The access key ID.
     pub access_key: String,
-    /// The secret access key.
     pub secret_key: String,
 }
 

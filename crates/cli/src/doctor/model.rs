@@ -95,7 +95,6 @@ impl ObservedMember {
     }
 }
 
-/// The status of a member.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct MemberStatus {
     /// Latency of the response.

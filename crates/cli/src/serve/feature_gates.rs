@@ -9,7 +9,6 @@ use super::values::{self, ValueError};
 /// A feature that can be enabled or disabled.
 #[derive(Debug)]
 pub(crate) struct Gate {
-    /// Its name.
     pub(crate) name: &'static str,
     /// How far it is developed.
     pub(crate) stage: Stage,

@@ -3,7 +3,6 @@
 //! Invariant: an unsupported flag that concerns security or replication is rejected, never ignored.
 //! The file is long because it is a table.
 
-/// A flag.
 #[derive(Debug)]
 pub(crate) struct Flag {
     /// Name without the leading dashes.

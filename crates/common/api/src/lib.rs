@@ -13,7 +13,7 @@ pub mod unary;
 macro_rules! package {
     ($(#[$doc:meta])* $name:ident, $proto:literal) => {
         $(#[$doc])*
-        #[allow(missing_docs, unreachable_pub, clippy::all)]
+        #[allow(unreachable_pub, clippy::all)]
         pub mod $name {
             include!(concat!("generated/", $proto, ".rs"));
         }

@@ -27,7 +27,6 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Why a listener cannot start.
 #[derive(Debug, thiserror::Error)]
-#[allow(missing_docs, reason = "the message describes each variant")]
 pub enum ListenError {
     #[error("cannot listen on {address}: {source}")]
     Address { address: SocketAddr, source: io::Error },
@@ -37,7 +36,6 @@ pub enum ListenError {
     KeyPair { certificate: PathBuf, key: PathBuf, source: rustls::Error },
 }
 
-/// The listener.
 pub struct Listener {
     socket: TcpListener,
     address: SocketAddr,

@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 pub struct Revision(pub i64);
 
 impl Revision {
-    /// The next revision.
     pub fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }

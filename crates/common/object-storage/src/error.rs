@@ -148,7 +148,6 @@ impl ErrorKind {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{}", eyrie_text::error_message(&self.what(), self.kind.safe(), self.next_step()))]
 pub struct Error {
-    /// Kind of error.
     pub kind: ErrorKind,
     /// The failed bucket operation, if there was one.
     pub operation: Option<Operation>,

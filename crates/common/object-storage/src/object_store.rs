@@ -36,7 +36,6 @@ pub struct Stat {
 /// An item of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Listed {
-    /// An object.
     Object(Entry),
     /// Something that is not an object and is ignored: a link, a device or an unsupported name.
     Unsupported {

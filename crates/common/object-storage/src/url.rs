@@ -19,14 +19,12 @@ pub enum BucketUrl {
     File(PathBuf),
     /// S3 or an S3-compatible store.
     S3 {
-        /// The bucket.
         bucket: String,
         /// Common prefix of all names.
         prefix: String,
     },
     /// Google Cloud Storage.
     Gcs {
-        /// The bucket.
         bucket: String,
         /// Common prefix of all names.
         prefix: String,

@@ -8,7 +8,6 @@ use std::io;
 pub struct Flaw {
     /// Line number from 1; `None` if the problem concerns the complete text.
     pub line: Option<usize>,
-    /// The cause.
     pub cause: String,
     /// How to fix it.
     pub advice: String,

@@ -13,7 +13,6 @@ use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 pub struct CertificateNames {
     /// Host names, which may begin with a wildcard.
     pub hosts: Vec<String>,
-    /// IP addresses.
     pub addresses: Vec<IpAddr>,
 }
 

@@ -48,7 +48,6 @@ pub struct TlsFiles {
 
 /// A file or a setting of [`TlsFiles`] that cannot be used, in Go's wording where it has one.
 #[derive(Debug, thiserror::Error)]
-#[allow(missing_docs, reason = "the message describes each variant")]
 pub enum TlsFileError {
     #[error("KeyFile and CertFile must both be present[key: {key}, cert: {cert}]")]
     NoKeyPair { key: String, cert: String },

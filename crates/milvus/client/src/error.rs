@@ -18,7 +18,6 @@ pub enum ErrorKind {
     Request,
     /// Invalid configuration.
     Config,
-    /// Not found.
     NotFound,
     /// Already exists, or is being written.
     Exists,
@@ -100,7 +99,6 @@ impl ErrorKind {
 /// Formats as what failed, what is safe, and on a second line the next step for the user.
 #[derive(Debug, Clone)]
 pub struct Error {
-    /// Kind of error.
     pub kind: ErrorKind,
     /// What failed and why.
     pub what: String,

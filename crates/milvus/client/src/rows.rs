@@ -17,9 +17,7 @@ use crate::{request, schema};
 pub struct LiveCollection {
     /// Its name, even if it was asked for by an alias.
     pub name: CollectionName,
-    /// Its ID.
     pub id: CollectionId,
-    /// Its schema.
     pub schema: CollectionSchema,
     /// Its properties, and those of its schema.
     pub properties: BTreeMap<String, String>,
@@ -29,7 +27,6 @@ pub struct LiveCollection {
 
 /// A request that changes rows. Columns are encoded `FieldData`.
 #[derive(Debug)]
-#[allow(missing_docs, reason = "the variants explain their fields")]
 pub enum RowWrite {
     /// Adds rows, whichever rows have their keys.
     Insert { columns: Vec<Vec<u8>>, rows: u32 },

@@ -28,7 +28,6 @@ const VARCHAR: i32 = 21;
 pub struct Searched {
     /// The collection, as `database.name`.
     pub collection: String,
-    /// Its rows.
     pub rows: u64,
     /// Whether it was loaded. That needs an index on each vector field.
     pub loaded: bool,

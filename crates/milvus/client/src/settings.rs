@@ -11,7 +11,6 @@ pub struct MilvusSettings {
     pub port: u16,
     /// User name, if authentication is enabled.
     pub user: Option<String>,
-    /// Password.
     pub password: Option<Secret>,
     /// TLS mode.
     pub tls: Tls,

@@ -30,7 +30,6 @@ pub enum ErrorKind {
 /// A failed operation.
 #[derive(Debug, Clone, thiserror::Error)]
 pub struct Error {
-    /// Kind of error.
     pub kind: ErrorKind,
     /// The file of a logical backup that is concerned.
     pub file: Option<&'static str>,

@@ -22,11 +22,9 @@ macro_rules! ids {
 ids! {
     /// A database; 1 is the default database, which old values write as 0.
     DatabaseId;
-    /// A collection.
     CollectionId;
     /// A partition; -1 in an L0 segment means all partitions.
     PartitionId;
-    /// A segment.
     SegmentId;
     /// A field of a collection, or a column group (storage version 2).
     FieldId;
@@ -43,11 +41,8 @@ ids! {
 /// A segment with its collection and partition, as in keys and paths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SegmentPath {
-    /// The collection.
     pub collection: CollectionId,
-    /// The partition.
     pub partition: PartitionId,
-    /// The segment.
     pub segment: SegmentId,
 }
 

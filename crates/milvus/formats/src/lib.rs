@@ -49,7 +49,6 @@ pub use metadata::{
 pub use release::{NamedRelease, Release, ReleaseFault};
 
 /// Protobuf messages of metadata values, limited to the fields that a backup reads.
-#[allow(missing_docs, reason = "generated; proto/meta.proto says what they are")]
 pub mod proto {
     include!("generated/meta.rs");
 }

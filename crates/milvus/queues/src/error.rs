@@ -11,7 +11,6 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{cause}")]
 pub struct Error {
-    /// Kind of error.
     pub kind: ErrorKind,
     /// What failed, and why.
     pub cause: String,

@@ -14,7 +14,6 @@ use crate::roster::{FIRST_DATA, Mismatch, Roster, Stage};
 /// A peer's answer to an introduction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer {
-    /// Its cluster.
     pub cluster: ClusterId,
     /// The peer.
     pub from: MemberId,

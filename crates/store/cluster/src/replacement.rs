@@ -18,7 +18,6 @@ const VOTERS_MIN: usize = 3;
 pub struct Request<'a> {
     /// The member with corrupt data.
     pub member: MemberId,
-    /// Its peer URLs.
     pub peer_urls: &'a [String],
     /// An unused ID for the learner.
     pub new_id: MemberId,

@@ -85,7 +85,6 @@ pub struct Credentials {
 pub struct OtherStore {
     /// Its peer URL.
     pub url: String,
-    /// Its cluster ID.
     pub cluster: ClusterId,
     /// How it was found.
     pub contact: Contact,
@@ -118,7 +117,6 @@ pub enum Reason {
 /// The store that blocks a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Block {
-    /// Its cluster ID.
     pub cluster: ClusterId,
     /// Its peer URL; `None` until it has responded in this run.
     pub url: Option<String>,

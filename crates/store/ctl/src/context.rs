@@ -30,7 +30,6 @@ pub(crate) struct Context {
 
 /// A connection to the cluster, with the settings for output and timeouts.
 pub(crate) struct Link {
-    /// The client.
     pub(crate) client: Arc<Client>,
     /// Prints the responses.
     pub(crate) printer: Box<dyn Printer>,

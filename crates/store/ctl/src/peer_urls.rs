@@ -4,7 +4,6 @@ use crate::go::quote::quote;
 
 /// Why a text is not a URL of a member. The messages are etcd's where it has one.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "the message describes each variant")]
 pub enum UrlError {
     #[error("parse {}: {why}", quote(.url.as_bytes()))]
     Malformed { url: String, why: String },

@@ -14,7 +14,6 @@ use crate::screen::error_line;
 /// The logger whose format is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Logger {
-    /// The default logger of a client.
     ClientDefault,
     /// The production logger that some commands pass to their client.
     Production,

@@ -90,9 +90,7 @@ pub enum Kind {
 /// The identity of the member that owns a directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
-    /// The cluster.
     pub cluster: ClusterId,
-    /// The member.
     pub member: MemberId,
     /// The member's name.
     pub name: String,
@@ -112,7 +110,6 @@ pub struct DirOrigin {
 /// The tables of a data directory whose lock this process holds.
 #[derive(Debug)]
 pub struct LockedTables {
-    /// Their path.
     pub path: PathBuf,
     _lock: DirLock,
 }
@@ -326,7 +323,6 @@ impl DataDir {
         &self.path
     }
 
-    /// The path of the tables.
     pub fn tables_path(&self) -> PathBuf {
         self.path.join(TABLES)
     }

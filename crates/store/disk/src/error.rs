@@ -107,7 +107,6 @@ impl ErrorKind {
 /// A failed operation. Formats as one line, for logs: what failed, what is safe, and the next step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error {
-    /// Kind of error.
     pub kind: ErrorKind,
     /// What failed and why, without advice.
     pub what: String,

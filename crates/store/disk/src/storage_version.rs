@@ -34,7 +34,6 @@ impl StorageVersion {
         Self { major, minor }
     }
 
-    /// The major version.
     pub const fn major(self) -> u32 {
         self.major
     }

@@ -63,7 +63,6 @@ impl Membership {
 pub struct LogStart {
     /// The last index that the tables replace.
     pub index: u64,
-    /// Its term.
     pub term: u64,
     /// The members as of that index.
     pub membership: Membership,

@@ -12,9 +12,7 @@ use crate::node::RaftError;
 /// What a member becomes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VoteChange {
-    /// A voter.
     Voter,
-    /// A learner.
     Learner,
     /// No member any more.
     Removed,
@@ -23,7 +21,6 @@ pub enum VoteChange {
 /// A change of one member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MembershipChange {
-    /// The member.
     pub member: u64,
     /// What it becomes.
     pub vote: VoteChange,

@@ -15,7 +15,6 @@ pub struct Message(pub(crate) eraftpb::Message);
 pub struct SnapshotMark {
     /// The last entry in the snapshot.
     pub index: u64,
-    /// Its term.
     pub term: u64,
     /// The members as of that entry.
     pub membership: Membership,

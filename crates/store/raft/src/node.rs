@@ -71,7 +71,6 @@ pub enum ProposeError {
 /// Term, leader and commit index of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RaftStatus {
-    /// Its term.
     pub term: u64,
     /// The leader it knows; 0 for none.
     pub leader: u64,
@@ -84,7 +83,6 @@ pub struct RaftStatus {
 /// The state of a member as its leader knows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FollowerProgress {
-    /// The member.
     pub member: u64,
     /// It has all entries up to this index.
     pub matched: u64,

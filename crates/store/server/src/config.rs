@@ -85,7 +85,6 @@ pub struct TlsConfig {
     pub auto: bool,
 }
 
-/// A TLS version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TlsVersion {
     /// 1.2

@@ -172,7 +172,6 @@ pub enum Fatal {
     /// The data directory or the log.
     #[error("{0}")]
     Disk(#[from] eyrie_disk::Error),
-    /// The tables.
     #[error("{0}")]
     Tables(#[source] TableFault),
     /// The state machine.

@@ -11,8 +11,6 @@ pub(crate) type DurableState = State<RedbTables>;
 /// Who this member is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Identity {
-    /// The cluster.
     pub cluster: ClusterId,
-    /// This member.
     pub member: MemberId,
 }

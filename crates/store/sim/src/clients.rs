@@ -21,7 +21,6 @@ const KEYS: u64 = 8;
 /// Fills a large value.
 const PADDING: u8 = b'~';
 
-/// A client.
 #[derive(Debug)]
 pub(crate) struct Client {
     pub(crate) number: usize,

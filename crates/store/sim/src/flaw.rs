@@ -46,7 +46,6 @@ pub enum Flaw {
 }
 
 impl Flaw {
-    /// All flaws.
     pub const ALL: [Flaw; 26] = [
         Flaw::StaleReads,
         Flaw::LosesWrites,

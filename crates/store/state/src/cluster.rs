@@ -69,7 +69,6 @@ impl Cluster {
 
 /// Why a member's row cannot be parsed.
 #[derive(Debug, thiserror::Error)]
-#[allow(missing_docs, reason = "the message describes each variant")]
 pub enum MemberError {
     #[error("{0}")]
     NotJson(#[from] serde_json::Error),

@@ -21,7 +21,6 @@ pub enum KeyRange {
 
 /// The field by which a read is sorted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[allow(missing_docs)]
 pub enum SortTarget {
     #[default]
     Key,
@@ -33,7 +32,6 @@ pub enum SortTarget {
 
 /// The sort direction of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[allow(missing_docs)]
 pub enum SortOrder {
     #[default]
     None,
@@ -60,11 +58,8 @@ pub struct Range {
     pub count_only: bool,
     /// Inclusive bounds; 0 for none.
     pub min_mod_revision: i64,
-    #[allow(missing_docs)]
     pub max_mod_revision: i64,
-    #[allow(missing_docs)]
     pub min_create_revision: i64,
-    #[allow(missing_docs)]
     pub max_create_revision: i64,
 }
 
@@ -112,7 +107,6 @@ pub struct Put {
 /// Deletes keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeleteRange {
-    /// The keys to delete.
     pub keys: KeyRange,
     /// Return the deleted pairs.
     pub prev_kv: bool,
@@ -120,7 +114,6 @@ pub struct DeleteRange {
 
 /// The comparison operator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum CompareResult {
     Equal,
     Greater,
@@ -132,7 +125,6 @@ pub enum CompareResult {
 
 /// The field to compare and the value to compare it with.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum CompareTarget {
     Version(i64),
     Create(i64),
@@ -146,7 +138,6 @@ pub enum CompareTarget {
 /// A condition of a transaction. If it has a range, every key of the range must satisfy it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Compare {
-    /// The keys to compare.
     pub keys: KeyRange,
     /// The operator.
     pub result: CompareResult,
@@ -156,7 +147,6 @@ pub struct Compare {
 
 /// One operation of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum Op {
     Range(Range),
     Put(Put),
@@ -188,7 +178,6 @@ pub enum AlarmKind {
 /// A member of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Member id.
     pub id: MemberId,
     /// Empty until the member has published its attributes.
     pub name: String,
@@ -223,7 +212,6 @@ pub enum Command {
     },
     /// Revoke a lease, on request or after expiry, and delete its keys.
     LeaseRevoke {
-        /// Lease id.
         id: LeaseId,
     },
     /// Store the remaining TTL of leases, so that a new leader does not restart them in full.
@@ -247,16 +235,12 @@ pub enum Command {
     },
     /// Publish a member's name and client URLs.
     MemberPublish {
-        /// Member id.
         id: MemberId,
-        /// Member name.
         name: String,
-        /// Client URLs.
         client_urls: Vec<String>,
     },
     /// Change a member's peer URLs.
     MemberUpdate {
-        /// Member id.
         id: MemberId,
         /// The new peer URLs.
         peer_urls: Vec<String>,
@@ -265,12 +249,10 @@ pub enum Command {
     MemberAdd(Member),
     /// Remove a member permanently.
     MemberRemove {
-        /// Member id.
         id: MemberId,
     },
     /// Promote a learner to a voter.
     MemberPromote {
-        /// Member id.
         id: MemberId,
     },
     /// Set the cluster version, such as `3.5.0`: the highest version that all members support.
@@ -304,7 +286,6 @@ impl Command {
 pub struct AuthoredCommand {
     /// The origin of the command.
     pub author: Author,
-    /// The command.
     pub command: Command,
 }
 

@@ -3,12 +3,9 @@
 use crate::command::Command;
 use crate::ids::{LeaseId, MemberId};
 
-/// The kind of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CommandKind {
-    /// A put.
     Put,
-    /// A delete.
     Delete,
     /// A transaction.
     Txn,

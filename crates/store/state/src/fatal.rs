@@ -22,7 +22,6 @@ pub enum FatalError {
         bucket: &'static str,
         /// The row's key in printable form.
         row: String,
-        /// What is invalid.
         what: String,
     },
     /// The log delivered an unexpected entry.

@@ -61,7 +61,6 @@ impl Position {
     pub const fn after(revision: Revision) -> Self {
         Self { main: revision.0.saturating_add(1), sub: 0 }
     }
-    /// The revision of this position.
     pub const fn revision(self) -> Revision {
         Revision(self.main)
     }

@@ -10,7 +10,6 @@ use crate::record::LeaseRow;
 /// A lease with its attached keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lease {
-    /// Lease id.
     pub id: LeaseId,
     /// Granted TTL in seconds.
     pub ttl_secs: i64,

@@ -18,7 +18,6 @@ pub struct PartPlan<R> {
     rest: Option<KeyRange>,
 }
 
-/// A part of a range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RangePart {
     /// The pairs, in key order. May be empty although others follow.

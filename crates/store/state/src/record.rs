@@ -170,7 +170,6 @@ pub fn key_value(record: &Bytes, keys_only: bool) -> Result<KeyValue, RowError> 
 /// A row of bucket `lease` (`leasepb.Lease`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LeaseRow {
-    /// Lease id.
     pub id: LeaseId,
     /// Granted TTL in seconds.
     pub ttl_secs: i64,
@@ -179,7 +178,6 @@ pub struct LeaseRow {
 }
 
 impl LeaseRow {
-    /// The row's key.
     pub fn key(id: LeaseId) -> [u8; 8] {
         id.0.to_be_bytes()
     }

@@ -8,7 +8,6 @@ use crate::ids::{LeaseId, LogIndex, MemberId, Position, Revision};
 /// A key with its value and metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct KeyValue {
-    /// The key.
     pub key: Bytes,
     /// Revision of the put that created the key (0 in a delete event).
     pub create_revision: i64,
@@ -16,7 +15,6 @@ pub struct KeyValue {
     pub mod_revision: i64,
     /// Number of puts since creation (0 in a delete event).
     pub version: i64,
-    /// The value.
     pub value: Bytes,
     /// The attached lease; 0 for none.
     pub lease: LeaseId,
@@ -47,7 +45,6 @@ pub struct RangeOutput {
 
 /// The response to one operation of a transaction. `revision` is that of its nested header.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum OpOutput {
     Range { revision: Revision, answer: RangeOutput },
     Put { revision: Revision, prev: Option<KeyValue> },
@@ -75,7 +72,6 @@ pub struct Alarm {
 
 /// The response to a successful command.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum CommandResponse {
     Put {
         prev: Option<KeyValue>,
@@ -125,7 +121,6 @@ pub struct Applied {
 
 /// A request was rejected. The result is the same on every member, and nothing has changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs)]
 pub enum RequestError {
     #[error("key is not provided")]
     EmptyKey,

@@ -15,7 +15,6 @@ use crate::ids::{LogIndex, Position, Term};
 
 /// The small buckets. Names and contents are etcd's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[allow(missing_docs)]
 pub enum Bucket {
     Meta,
     Lease,
@@ -60,7 +59,6 @@ impl Bucket {
 
 /// One operation of a [`Change`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum TableOp {
     /// Adds a record to history. Positions are strictly increasing.
     PutRecord {

@@ -40,7 +40,6 @@ pub struct Health {
     pub is_healthy: bool,
     /// The answers of the assessment.
     pub answers: Answers,
-    /// The assessment.
     #[serde(skip)]
     pub assessment: Assessment,
     /// The number of the archive's files that are known to be damaged.
@@ -71,7 +70,6 @@ pub struct Health {
 /// Something that is wrong, and what to do.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Alarm {
-    /// Its kind.
     #[serde(rename = "state")]
     pub kind: AlarmKind,
     /// The level of its kind.
@@ -180,7 +178,6 @@ impl AlarmKind {
         serde_json::to_value(self).ok().and_then(|name| name.as_str().map(str::to_owned)).unwrap_or_default()
     }
 
-    /// Its level.
     pub(crate) fn level(self) -> Level {
         if self <= Self::JobFailed { Level::Critical } else { Level::Warning }
     }

@@ -51,7 +51,6 @@ pub(crate) struct ReplicaFailure {
 pub struct ReplicaStatus {
     /// Its name in the configuration.
     pub name: String,
-    /// Its address.
     pub address: String,
     /// It has everything that the archive had this long ago.
     pub behind_ms: Option<u64>,
@@ -69,7 +68,6 @@ pub struct ReplicaStatus {
     pub copied_bytes: u64,
     /// Why the last copy failed.
     pub failure: Option<String>,
-    /// Whether it has an alarm.
     pub has_alarm: bool,
 }
 

@@ -15,7 +15,6 @@ use crate::Followed;
 pub struct Examination {
     /// The catalog; `None` if there is none, or it cannot be read.
     pub reading: Option<Reading>,
-    /// The evidence.
     pub evidence: Evidence,
     /// The replicas, once they were read.
     pub replicas: Vec<ReplicaCopy>,

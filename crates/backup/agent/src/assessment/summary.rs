@@ -68,12 +68,10 @@ pub enum AgentState {
     Unknown,
 }
 
-/// A replica.
 #[derive(Debug, Clone, Serialize)]
 pub struct ReplicaCopy {
     /// Its name in the configuration.
     pub name: String,
-    /// Its address.
     pub address: String,
     /// How far it is behind the archive; `None` if that is not known.
     pub behind_ms: Option<u64>,
@@ -86,7 +84,6 @@ pub struct Summary {
     pub ok: bool,
     /// The result in one sentence.
     pub headline: String,
-    /// The answers.
     pub answers: Answers,
     /// The open findings.
     pub findings: Vec<ShownFinding>,
@@ -106,7 +103,6 @@ pub struct Summary {
     pub tested_at_ms: Option<UnixMillis>,
     /// The archive's address.
     pub archive: String,
-    /// The replicas.
     pub replicas: Vec<ReplicaCopy>,
     /// Whether a backup runs.
     pub agent: AgentState,

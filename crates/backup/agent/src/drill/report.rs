@@ -29,7 +29,6 @@ pub struct DrillReport {
     /// The timeline of the restored revision.
     #[serde(skip)]
     pub(super) timeline: Option<TimelineId>,
-    /// The checks that have failed.
     #[serde(skip)]
     pub(super) failed_checks: BTreeSet<DrillCheck>,
     /// What the record says about subject and depth.

@@ -49,7 +49,6 @@ pub(super) struct LiveStore {
 pub(super) struct ArchiveState {
     /// The catalog, without the files of old revisions.
     pub reading: Reading,
-    /// The current timeline.
     pub current: TimelineId,
     /// The newest timeline that has had collections, or else the current one. Later ones are those of an emptied store.
     pub last_used: TimelineId,

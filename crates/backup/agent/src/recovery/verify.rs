@@ -33,7 +33,6 @@ use crate::limits::{RECOVERY_CALL_LIMIT, RECOVERY_CHECKS_AT_ONCE, RECOVERY_FLUSH
 pub(super) struct Expected {
     /// Its ID in Milvus.
     pub id: i64,
-    /// Its name.
     pub name: CollectionName,
     /// What Milvus was given.
     pub given: GivenRows,

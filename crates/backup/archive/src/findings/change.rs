@@ -9,7 +9,6 @@ use super::Warning;
 /// A drop, a truncate or another change, and its fate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangeWarning {
-    /// The change.
     pub change: Broadcast,
     /// The name of its collection with the database, if the revision has that collection.
     pub collection: Option<String>,

@@ -49,7 +49,6 @@ pub enum Loss {
 /// A collection that cannot be loaded, because required objects are missing or wrong.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct IncompleteCollection {
-    /// Its name.
     pub name: String,
     /// The number of those objects.
     pub count: u64,

@@ -8,7 +8,6 @@ use crate::point::RequestedPoint;
 
 /// The ways out of an error.
 #[derive(Debug, Clone)]
-#[allow(missing_docs, reason = "the variants explain their fields")]
 pub enum Remedy {
     /// A step without a command of the backup.
     Step(String),
@@ -148,7 +147,6 @@ impl From<Advice> for Remedy {
 pub struct PartialRestore {
     /// Its point in time.
     pub point: RequestedPoint,
-    /// Its revision.
     pub revision: Revision,
     /// Whether the target bucket has objects already.
     pub is_bucket_used: bool,
@@ -161,7 +159,6 @@ pub enum ArchivedShare {
     Nothing,
     /// Some are missing.
     Part,
-    /// All.
     All,
 }
 
@@ -178,7 +175,6 @@ pub enum PartitionSwap {
 
 /// A command that completes a restore.
 #[derive(Debug, Clone, Copy)]
-#[allow(missing_docs, reason = "the variants explain their fields")]
 pub enum FollowUp {
     /// The metadata for restored objects.
     RestoreMetadata { point: RequestedPoint, is_partial: bool },

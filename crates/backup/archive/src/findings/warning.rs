@@ -1,6 +1,5 @@
 //! What the user must know before using the result of a restore.
 
-#![allow(missing_docs, reason = "the variants explain their fields")]
 
 use eyrie_catalog::catalog::Outage;
 use eyrie_catalog::record::{SegmentFault, WriteCheck};

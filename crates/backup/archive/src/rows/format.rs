@@ -27,13 +27,9 @@ pub struct RowCount {
     pub part: u64,
     /// The time of the first of these messages, by Milvus's clock.
     pub at_ms: UnixMillis,
-    /// The collection.
     pub collection: CollectionId,
-    /// Inserted rows.
     pub inserted: u64,
-    /// Deleted rows.
     pub deleted: u64,
-    /// Upserted rows.
     pub upserted: u64,
 }
 

@@ -78,7 +78,6 @@ impl SegmentBatcher {
         self.weight
     }
 
-    /// Whether a segment is due.
     pub fn is_due(&self, now: Instant) -> bool {
         let age_max = if self.is_idle(now) { self.idle_age } else { self.age_max };
         self.weight >= self.len_max || self.waiting.front().is_some_and(|(since, ..)| now - *since >= age_max)

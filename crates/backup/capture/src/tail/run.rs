@@ -70,7 +70,6 @@ pub struct RunSummary {
     pub mirrored_to: Option<i64>,
     /// Objects copied.
     pub objects: u64,
-    /// Their bytes.
     pub bytes: u64,
     /// Revision ranges with missing objects.
     pub holes: u64,

@@ -16,7 +16,6 @@ pub(super) struct Assembler {
 /// The watch skipped a revision.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Missing {
-    /// The expected revision.
     pub(super) expected: Revision,
     /// The received revision.
     pub(super) got: Revision,

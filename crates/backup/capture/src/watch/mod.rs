@@ -24,7 +24,6 @@ pub use self::batch_reader::BatchSettings;
 /// The last known revision, from which a watch continues.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ResumePoint {
-    /// The cluster.
     pub cluster: ClusterId,
     /// The last known revision.
     pub revision: Revision,

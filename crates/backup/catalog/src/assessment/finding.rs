@@ -41,7 +41,6 @@ pub enum Finding {
     DrillFailed(Past<Drilled>),
     /// The newest complete point in time is too old.
     Behind {
-        /// Its age.
         age_ms: u64,
         /// The allowed age.
         limit_ms: u64,
@@ -171,10 +170,8 @@ pub enum Subject {
     NewestPoint,
     /// An earlier point in time.
     Point {
-        /// Its revision.
         revision: Revision,
     },
-    /// A replica.
     Replica {
         /// Its name in the configuration.
         name: String,

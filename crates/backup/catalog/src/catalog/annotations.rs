@@ -14,7 +14,6 @@ use crate::{
 /// The collections at a revision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DatedSummary {
-    /// The revision.
     pub revision: Revision,
     /// When it was received, by the writer's clock.
     pub at_ms: UnixMillis,

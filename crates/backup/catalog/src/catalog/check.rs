@@ -38,7 +38,6 @@ pub enum Fault {
     WrongTimeline {
         /// The timeline in the record.
         found: TimelineId,
-        /// The current timeline.
         current: TimelineId,
     },
     /// The reference to the newest checkpoint is wrong.
@@ -96,9 +95,7 @@ pub enum Fault {
     /// A merged segment does not cover existing segments exactly.
     #[error("the merged segment {first} to {last} does not exactly cover existing segments")]
     NotACover {
-        /// Its first revision.
         first: Revision,
-        /// Its last revision.
         last: Revision,
     },
     /// A referenced record does not exist or has another type.
@@ -107,7 +104,6 @@ pub enum Fault {
     /// The claimed progress exceeds the archived revisions.
     #[error("the record claims revision {claimed}, but the newest archived revision is {held}")]
     BeyondTheEnd {
-        /// The claimed revision.
         claimed: Revision,
         /// The newest archived revision.
         held: Revision,

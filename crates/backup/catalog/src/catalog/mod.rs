@@ -253,7 +253,6 @@ impl Draft {
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
-    /// The record.
     pub fn record(&self) -> &Record {
         &self.record
     }

@@ -23,7 +23,6 @@ const UNKNOWN_ROWS: &str = "the catalog was rebuilt, and has the row log only up
 /// What is left of an archive.
 #[derive(Debug, Clone)]
 pub struct Remains {
-    /// The ID of the archive.
     pub archive: ArchiveId,
     /// No record had a higher number, as far as is known.
     pub last_record: Seq,
@@ -46,7 +45,6 @@ pub struct Remains {
 /// A segment, as its file describes it.
 #[derive(Debug, Clone)]
 pub struct FoundSegment {
-    /// Its timeline.
     pub timeline: TimelineId,
     /// Its description.
     pub segment: Segment,

@@ -53,7 +53,6 @@ pub enum Damage {
         seq: Seq,
         /// The archive id in the record.
         found: ArchiveId,
-        /// The id of this archive.
         archive: ArchiveId,
     },
     /// The catalog ends before a record that is known to have existed.

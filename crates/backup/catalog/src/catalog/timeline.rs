@@ -16,7 +16,6 @@ use crate::{
 /// A timeline: full snapshots and change log of one source between two restores.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Timeline {
-    /// The timeline's id.
     pub id: TimelineId,
     /// When it began, by the writer's clock.
     pub began_at_ms: UnixMillis,
@@ -24,7 +23,6 @@ pub struct Timeline {
     pub parent: Option<Branch>,
     /// Why it began, as text.
     pub why: String,
-    /// The source.
     pub source: Source,
     /// Full snapshots by record, in the order in which they were taken.
     pub fulls: BTreeMap<Seq, Full>,

@@ -66,7 +66,6 @@ impl Index {
         self.len
     }
 
-    /// Whether the index is empty.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }

@@ -66,7 +66,6 @@ pub enum CopiedItem {
     Timeline(Box<Timeline>),
     /// A full snapshot.
     Full {
-        /// Its timeline.
         timeline: TimelineId,
         /// The origin's record.
         taken: FullTaken,
@@ -75,7 +74,6 @@ pub enum CopiedItem {
     },
     /// A change-log segment. It replaces those that it contains.
     Segment {
-        /// Its timeline.
         timeline: TimelineId,
         /// The origin's record.
         segment: Segment,
@@ -84,14 +82,12 @@ pub enum CopiedItem {
     },
     /// A row log without its files.
     RowLog {
-        /// Its timeline.
         timeline: TimelineId,
         /// The origin's state of it.
         log: RowLog,
     },
     /// A file of a row log. It replaces those whose parts it has.
     RowFile {
-        /// Its timeline.
         timeline: TimelineId,
         /// Its log, by its beginning.
         log: UnixMillis,
@@ -100,25 +96,20 @@ pub enum CopiedItem {
     },
     /// Revisions with missing objects.
     Hole {
-        /// Their timeline.
         timeline: TimelineId,
         /// The range, and what it lacks.
         hole: Hole,
     },
     /// Such ranges no longer apply.
     HolesWithdrawn {
-        /// Their timeline.
         timeline: TimelineId,
         /// The replica's records of them.
         holes: Vec<Seq>,
     },
     /// New gaps, and new or changed outages.
     Interruptions {
-        /// Their timeline.
         timeline: TimelineId,
-        /// The gaps.
         gaps: Vec<Gap>,
-        /// The outages.
         outages: Vec<Outage>,
     },
     /// The recipients of the files before this item.

@@ -36,7 +36,6 @@ pub enum HistorySummary {
 }
 
 impl HistoryClosed {
-    /// The history file.
     pub fn file(&self) -> &Stored {
         match &self.summary {
             HistorySummary::Tail(piece) => &piece.segment.stored,

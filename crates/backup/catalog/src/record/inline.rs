@@ -44,7 +44,6 @@ impl Inline {
         Self(bytes.into())
     }
 
-    /// The bytes.
     pub fn bytes(&self) -> &[u8] {
         &self.0
     }

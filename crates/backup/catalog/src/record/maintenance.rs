@@ -211,7 +211,6 @@ pub struct Expired {
 /// A range of complete change-log segments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TailRange {
-    /// The timeline.
     pub timeline: TimelineId,
     /// First revision of the first segment.
     pub first: Revision,

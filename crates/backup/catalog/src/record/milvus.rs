@@ -62,7 +62,6 @@ impl fmt::Display for QueueWindow {
 /// A collection whose newest inserts and deletes are not in Milvus's bucket yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unflushed {
-    /// The collection.
     pub collection: Collection,
     /// How far its oldest channel checkpoint is behind Milvus's clock, in milliseconds.
     pub behind_ms: u64,
@@ -71,7 +70,6 @@ pub struct Unflushed {
 /// The last revision before the number of collections decreased.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CollectionPeak {
-    /// The revision.
     pub revision: Revision,
     /// Its number of collections.
     pub collections: u64,
@@ -108,7 +106,6 @@ pub struct Unnamed {
 pub struct SegmentFault {
     /// What is wrong.
     pub kind: SegmentFaultKind,
-    /// Its collection.
     pub collection: Collection,
     /// Its ID in Milvus.
     pub segment: i64,

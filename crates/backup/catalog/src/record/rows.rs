@@ -51,7 +51,6 @@ pub struct RowFile {
     pub is_encrypted: bool,
     /// Its first bytes, which count the rows, and can be read without a key.
     pub head: Plain,
-    /// The stored file.
     pub stored: Stored,
 }
 
@@ -127,7 +126,6 @@ impl RowMark {
 /// Where reading continues in a physical channel.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChannelMark {
-    /// The name of the channel.
     pub name: String,
     /// The log has its messages after this time, by Milvus's clock.
     pub since_ms: UnixMillis,
@@ -195,7 +193,6 @@ pub enum RowStop {
 /// Consecutive files of a row log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RowRange {
-    /// The timeline.
     pub timeline: TimelineId,
     /// The log, by [`RowLogStart::began_ms`].
     pub log: UnixMillis,

@@ -38,7 +38,6 @@ pub enum CheckedWrites {
     },
 }
 
-/// The state of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CheckState {
@@ -55,7 +54,6 @@ pub enum CheckState {
 /// A point in time, as a command names it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamedPoint {
-    /// Its timeline.
     pub timeline: TimelineId,
     /// The revision of its keys.
     pub revision: Revision,
@@ -66,7 +64,6 @@ pub struct NamedPoint {
 /// Writes to one collection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissingWrites {
-    /// The collection.
     pub collection: Collection,
     /// Inserted rows.
     pub inserts: u64,

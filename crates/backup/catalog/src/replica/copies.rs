@@ -10,7 +10,6 @@ use crate::{
     packs::{ByPack, pack_of},
 };
 
-/// An object to copy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectCopy {
     /// Its name in the archive that is read.

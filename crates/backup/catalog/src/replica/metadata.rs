@@ -16,7 +16,6 @@ use crate::{
 pub struct MetadataPlan {
     /// The items, without those of `files`.
     pub items: Vec<CopiedItem>,
-    /// The files.
     pub files: FileChanges,
     /// Damaged merged files that are left out, because the replica has all their parts.
     pub skipped: Vec<StoredPath>,

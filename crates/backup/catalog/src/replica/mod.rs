@@ -32,7 +32,6 @@ use crate::{
 /// Files of the origin that turned out to be missing or damaged, each with a description.
 pub type Unusable = BTreeMap<StoredPath, String>;
 
-/// A file to copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileCopy {
     /// Its name in the origin.

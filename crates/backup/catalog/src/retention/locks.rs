@@ -19,7 +19,6 @@ const PASSES_PER_LOCK: u64 = 30;
 pub struct LockPass {
     /// The address of the archive, since a copy of its files has other locks.
     pub address: String,
-    /// The mode of the locks.
     pub mode: String,
     /// Their length.
     pub days: u32,

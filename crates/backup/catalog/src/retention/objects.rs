@@ -14,7 +14,6 @@ use crate::{
 /// A range of revisions that stays recoverable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Kept {
-    /// The timeline.
     pub timeline: TimelineId,
     /// First revision.
     pub from: Revision,

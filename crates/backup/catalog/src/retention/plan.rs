@@ -58,7 +58,6 @@ pub struct PlannedItem {
     pub bytes: u64,
     /// Its age in milliseconds, based on the age of the archive.
     pub age_ms: u64,
-    /// The decision.
     #[serde(rename = "fate")]
     pub decision: Decision,
 }
@@ -69,11 +68,9 @@ pub struct PlannedItem {
 pub enum RetainedItem {
     /// A full snapshot.
     Full {
-        /// The timeline.
         timeline: TimelineId,
         /// Its record.
         seq: Seq,
-        /// Its revision.
         revision: Revision,
         /// When it was taken, by the writer's clock.
         taken_at_ms: UnixMillis,
@@ -82,11 +79,8 @@ pub enum RetainedItem {
     },
     /// A change-log segment.
     Tail {
-        /// The timeline.
         timeline: TimelineId,
-        /// Its first revision.
         first: Revision,
-        /// Its last revision.
         last: Revision,
         /// Its file.
         path: StoredPath,

@@ -59,7 +59,6 @@ pub struct RowLog {
     pub is_damaged: bool,
 }
 
-/// A file of a row log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RowLogFile {
     /// The record of its first part.
@@ -79,7 +78,6 @@ pub struct RowLogFile {
 /// A period whose messages in one physical channel were read, by Milvus's clock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChannelPeriod {
-    /// The name of the channel.
     pub name: String,
     /// Its beginning.
     pub since_ms: UnixMillis,

@@ -13,7 +13,6 @@ const TRANSACTION_MAX_MS: i64 = 60_000;
 /// What a row log has of a period.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RowReach<'a> {
-    /// The log.
     pub log: &'a RowLog,
     /// The files with its messages, in order.
     pub files: Vec<&'a RowLogFile>,

@@ -22,7 +22,6 @@ use crate::{
 pub struct Listing {
     /// All but packs, by name.
     pub files: PagedMap<String, u64>,
-    /// The packs.
     pub packs: BTreeMap<PackId, u64>,
 }
 
@@ -31,7 +30,6 @@ pub struct Listing {
 pub struct Chain {
     /// Record of the full snapshot.
     pub full: Seq,
-    /// The timeline.
     pub timeline: TimelineId,
     /// First revision.
     pub from: Revision,

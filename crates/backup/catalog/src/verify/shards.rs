@@ -16,9 +16,7 @@ use crate::{
 /// What a shard has read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardResult {
-    /// The shard.
     pub shard: Shard,
-    /// The archive.
     pub archive: ArchiveId,
     /// Its newest record when the shard began.
     pub head: Link,

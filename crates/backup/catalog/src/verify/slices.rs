@@ -31,7 +31,6 @@ pub enum Position {
 /// What the slices of one verification of all data have read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PassProgress {
-    /// The archive.
     pub archive: ArchiveId,
     /// Its newest record when the slices were last planned.
     pub head: Link,

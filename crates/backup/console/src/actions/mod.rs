@@ -37,7 +37,6 @@ pub(crate) use self::take_back::TakeBack;
 pub(crate) use self::undo::Undo;
 use crate::server::Shared;
 
-/// The kinds of actions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum ActionKind {

@@ -34,7 +34,6 @@ use crate::server::Shared;
 
 const OPENAPI: &str = include_str!("../../openapi.yaml");
 
-/// The result of a route.
 type RouteResult = Result<Json, Problem>;
 
 /// A response. Its texts are escaped by [`printable`], except for their line ends.

@@ -33,7 +33,6 @@ pub(crate) const AGENT_FILE: &str = "eyrie-compose.yaml";
 pub(crate) struct Project {
     /// The name of the project, or of the single container.
     pub(crate) name: String,
-    /// Milvus's settings.
     pub(crate) settings: MilvusSettings,
     /// Milvus's release, if the tag of its image names one.
     pub(crate) version: Option<String>,

@@ -14,7 +14,6 @@ const LOOPBACK: &str = "127.0.0.1";
 /// A service of a project.
 #[derive(Debug, Clone)]
 pub(crate) struct Service {
-    /// Its name.
     pub(crate) name: String,
     /// Its entry in the output of `docker compose config`. For Milvus and its store, the container's process counts.
     pub(crate) definition: Value,

@@ -27,9 +27,7 @@ pub(super) const HEADER: &str = "# Written by `eyrie backup init`, which keeps y
 /// The section `archive`, and the secrets that it refers to.
 #[derive(Clone)]
 pub struct Archive {
-    /// The section.
     pub section: Value,
-    /// Its secrets.
     pub secrets: Secrets,
     /// Whether the configuration names no retention policy, so that the archive keeps the one that it has, or none.
     pub keeps_policy: bool,

@@ -28,7 +28,6 @@ impl AgentFolder {
         self.0.join(CONFIG)
     }
 
-    /// The folder of the secrets.
     pub fn secrets(&self) -> PathBuf {
         self.0.join(SECRETS)
     }

@@ -34,7 +34,6 @@ pub struct Difference {
     pub key: String,
     /// The value in the first set, as text for the user.
     pub own: String,
-    /// That in the other.
     pub other: String,
 }
 

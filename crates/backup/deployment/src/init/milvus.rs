@@ -32,7 +32,6 @@ pub struct Milvus {
     pub(super) copies: Secrets,
 }
 
-/// The files of a Milvus.
 pub(super) struct MilvusFiles<'a> {
     /// The folder in which it runs.
     pub(super) working_dir: PathBuf,

@@ -100,7 +100,6 @@ pub enum AgentState {
 
 /// A place where a Milvus runs, and where its agent is installed.
 pub trait Site {
-    /// The Milvus.
     fn milvus(&self) -> &Milvus;
 
     /// The agent's paths.

@@ -16,7 +16,6 @@ const NAME_LABEL: &str = "app.kubernetes.io/name";
 
 /// Reads the objects of one namespace.
 pub(crate) trait Objects {
-    /// The namespace.
     fn namespace(&self) -> &str;
 
     /// One object, if it exists.

@@ -11,7 +11,6 @@ use crate::recover::{QueueLayout, Replicas, StoreLayout, StoreProcess, cluster_o
 use crate::settings::{Mode, Queue};
 use crate::{Error, Result};
 
-/// The volume of a member.
 #[derive(Debug, Clone)]
 pub(super) struct MemberVolume {
     pub(super) mount: Mount,

@@ -35,9 +35,7 @@ use crate::{Error, ErrorKind, Result};
 /// A Helm release or a `Milvus` resource, written as `NAMESPACE/NAME`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReleaseName {
-    /// Its namespace.
     pub namespace: String,
-    /// Its name.
     pub name: String,
 }
 
@@ -68,7 +66,6 @@ impl std::fmt::Display for ReleaseName {
 pub(crate) struct Release {
     /// The name of the Helm release, or of the `Milvus` resource.
     pub(crate) name: String,
-    /// Milvus's settings.
     pub(crate) settings: MilvusSettings,
     /// Milvus's release, if the tag of its image names one.
     pub(crate) version: Option<String>,

@@ -15,7 +15,6 @@ use crate::{Error, ErrorKind, Result};
 pub(crate) struct Workload {
     /// `Deployment` or `StatefulSet`.
     pub(crate) kind: String,
-    /// Its name.
     pub(crate) name: String,
     /// The number of pods that it should have.
     pub(crate) replicas: u32,

@@ -74,7 +74,6 @@ pub struct Options {
 pub struct Choice {
     /// The point in time, as it was typed. With it, also a healthy Milvus is rolled back.
     pub at: Option<String>,
-    /// Its timeline.
     pub timeline: Option<u32>,
     /// Accepts that the archive lacks objects.
     pub is_partial: bool,

@@ -23,7 +23,6 @@ pub struct Report {
     pub restored: Option<Restored>,
     /// The objects that the last attempt has copied.
     pub objects_copied: u64,
-    /// The checks.
     #[serde(flatten)]
     pub checks: Verified,
     /// What is not restored.

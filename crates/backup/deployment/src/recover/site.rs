@@ -164,7 +164,6 @@ pub struct Layout {
     pub store: Result<StoreLayout>,
     /// Whether the store runs inside Milvus.
     pub is_embedded: bool,
-    /// The queue.
     pub queue: QueueLayout,
     /// The sizes of the workloads now; for a stopped one, the size before an unfinished recovery, or that it needs.
     pub replicas: Replicas,

@@ -54,16 +54,12 @@ pub enum Task {
     WatchArchive,
     /// Holds a point in time against retention, beyond the end of the worker.
     Hold {
-        /// Its timeline.
         timeline: u32,
-        /// Its revision.
         revision: i64,
     },
     /// Ends the hold of a point in time.
     Release {
-        /// Its timeline.
         timeline: u32,
-        /// Its revision.
         revision: i64,
     },
     /// Writes and deletes an object in Milvus's bucket, which is created if it is missing.
@@ -150,7 +146,6 @@ pub enum Task {
 pub struct StoredPointChoice {
     /// `latest`, a revision, an absolute time or a label. None: the last point before the loss.
     pub at: Option<String>,
-    /// Its timeline.
     pub timeline: Option<u32>,
     /// Accepts that the archive lacks objects.
     pub is_partial: bool,
@@ -173,7 +168,6 @@ pub struct StoredPointChoice {
 /// A member of the store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its name.
     pub name: String,
     /// Its peer URLs, separated by commas.
     pub peer_urls: String,
@@ -185,7 +179,6 @@ pub struct Member {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StoreFormat {
-    /// Eyrie.
     Eyrie,
     /// etcd, also the one inside Milvus.
     Etcd,
@@ -225,7 +218,6 @@ impl From<Findings> for Rehearsed {
 /// Milvus according to its running store.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Live {
-    /// Its collections.
     pub collections: Vec<Collection>,
     /// The root paths of all instances in the store.
     pub roots: Vec<String>,
@@ -281,7 +273,6 @@ pub struct Collection {
     pub counted: Option<std::ops::RangeInclusive<u64>>,
 }
 
-/// The archive.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Archive {
     /// The current timeline.
@@ -317,20 +308,16 @@ pub struct Loss {
 /// What a restore would give.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Preview {
-    /// The timeline.
     pub timeline: u32,
-    /// The revision.
     pub revision: i64,
     /// The value of `--at` that the other workers need for this point, if the user's does not select it.
     pub fixed_at: Option<String>,
-    /// Its time.
     pub time: String,
     /// The time up to which all writes are restored, if the archive has a row log.
     pub rows_until: Option<String>,
     /// Whether later writes may be restored, too.
     #[serde(default)]
     pub is_rows_end_open: bool,
-    /// The collections.
     pub collections: Vec<Collection>,
     /// The root paths of all instances in it.
     pub roots: Vec<String>,
@@ -389,7 +376,6 @@ pub struct Written {
 /// What workers have copied for a first backup.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Taken {
-    /// The objects.
     pub objects: u64,
     /// Their size.
     pub bytes: u64,
@@ -411,9 +397,7 @@ pub struct Snapshot {
 /// Identifies restored metadata. It must be equal for all members.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restored {
-    /// The restored revision.
     pub revision: i64,
-    /// Its time.
     pub time: String,
     /// The time up to which all writes are restored, if the archive has a row log.
     pub rows_until: Option<String>,

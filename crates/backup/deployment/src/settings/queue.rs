@@ -15,9 +15,7 @@ pub enum Queue {
         /// `rocksmq.path`.
         path: String,
     },
-    /// Kafka.
     Kafka(Kafka),
-    /// Pulsar.
     Pulsar(Pulsar),
     /// Woodpecker, in Milvus's bucket. If it runs as a service, its keys name its servers.
     Woodpecker,
@@ -61,11 +59,8 @@ pub struct Pulsar {
 pub enum PulsarLogin {
     /// It does not.
     None,
-    /// With this token.
     Token(Secret),
-    /// With the token in this file.
     TokenFile(String),
-    /// With a certificate.
     Certificate {
         /// The client's certificate.
         cert_file: String,

@@ -35,7 +35,6 @@ pub enum Storage {
         /// `localStorage.path`.
         path: String,
     },
-    /// A bucket.
     Bucket(Bucket),
 }
 
@@ -67,11 +66,9 @@ pub enum BucketAccess {
     S3(Option<Login>),
     /// Google's own, with the key of a service account.
     Google(Option<Secret>),
-    /// Azure's.
     Azure {
         /// The storage account.
         account: String,
-        /// Its key.
         key: Option<Secret>,
     },
 }

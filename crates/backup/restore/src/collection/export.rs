@@ -26,7 +26,6 @@ use super::text::refusal;
 use super::{PlannedCollection, RestorePoint, Selection};
 use crate::render::{Findings, Renderer};
 
-/// A request to export.
 #[derive(Debug, Clone)]
 pub struct ExportRequest {
     /// What to export; `None`: every collection.
@@ -134,7 +133,6 @@ async fn plan_export(
 }
 
 impl PreparedExport {
-    /// The plan.
     pub fn plan(&self) -> &ExportPlan {
         &self.plan
     }

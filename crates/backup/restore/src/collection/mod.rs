@@ -66,7 +66,6 @@ pub enum Selection {
     Database(String),
     /// One partition.
     Partition {
-        /// Its collection.
         collection: String,
         /// Its name.
         partition: String,
@@ -129,7 +128,6 @@ pub struct PlannedCollection {
     pub action: TargetAction,
     /// The timeline of its point in time.
     pub timeline: TimelineId,
-    /// The revision.
     pub revision: Revision,
     /// When the backup received that revision.
     pub at_ms: UnixMillis,
@@ -143,7 +141,6 @@ pub struct PlannedCollection {
     pub segments: u64,
     /// Objects that are read from the archive, without the row log.
     pub objects: u64,
-    /// Their bytes.
     pub bytes: u64,
     /// Names of the fields.
     pub fields: Vec<String>,
@@ -213,7 +210,6 @@ pub struct ReplayedWrites {
 /// The verified result. Formats as text for a terminal.
 #[derive(Debug, Clone, Serialize)]
 pub struct CollectionReport {
-    /// The restored collections.
     pub collections: Vec<RestoredCollection>,
     /// The warnings of the plan, and those that arose since.
     pub warnings: Findings<Warning>,
@@ -228,11 +224,9 @@ pub struct RestoredCollection {
     pub target: String,
     /// The partition, if only one was restored.
     pub partition: Option<String>,
-    /// The restored revision.
     pub revision: Revision,
     /// The rows that Milvus has counted.
     pub rows: u64,
-    /// Whether it is loaded.
     pub loaded: bool,
     /// The results of a search for ten neighbours; `None` if it is not loaded, or has no dense vectors.
     pub search_results: Option<usize>,

@@ -42,7 +42,6 @@ struct Planner<'a> {
 }
 
 impl PreparedCollections {
-    /// The plan.
     pub fn plan(&self) -> &CollectionPlan {
         &self.plan
     }

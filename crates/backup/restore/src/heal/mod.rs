@@ -125,7 +125,6 @@ pub async fn prepare(
 }
 
 impl PreparedHeal {
-    /// The plan.
     pub fn plan(&self) -> &HealPlan {
         &self.plan
     }

@@ -42,7 +42,6 @@ pub struct HealPlan {
 pub struct PlannedCopy {
     /// The name of its collection.
     pub collection: String,
-    /// Its segment.
     pub segment: Option<i64>,
     /// Its path in the bucket.
     pub path: String,
@@ -64,7 +63,6 @@ pub struct PlannedLoss {
     pub root: String,
     /// The name of the collection.
     pub collection: String,
-    /// The segment.
     pub segment: Option<i64>,
     /// What makes the collection load.
     pub remedy: Remedy,
@@ -76,7 +74,6 @@ pub struct PlannedLoss {
     pub growing: bool,
     /// Whether the request accepts it.
     pub accepted: bool,
-    /// The files.
     pub files: Vec<DamagedFile>,
     /// Why the first of them has no copy.
     pub why: String,

@@ -85,7 +85,6 @@ pub async fn prepare_undo(config: &Config, file: &Path) -> Result<PreparedUndo> 
 }
 
 impl PreparedUndo {
-    /// The plan.
     pub fn plan(&self) -> &UndoPlan {
         &self.plan
     }

@@ -14,7 +14,6 @@ use crate::limits::DIFFERENT_KEYS_SHOWN;
 /// The net changes from one key space to another.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Differences {
-    /// In Milvus.
     pub milvus: Vec<Difference>,
     /// In the objects that Milvus's metadata needs.
     pub objects: ObjectDifferences,

@@ -11,9 +11,7 @@ use serde::{Serialize, Serializer};
 /// A revision in an archive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Position {
-    /// Its timeline.
     pub timeline: TimelineId,
-    /// The revision.
     pub revision: Revision,
     /// When the backup received it.
     pub at_ms: UnixMillis,
@@ -61,7 +59,6 @@ pub enum EntryContent {
 /// A key was written or deleted.
 #[derive(Debug, Clone)]
 pub struct KeyChange {
-    /// The key.
     pub key: Bytes,
     /// Its new value.
     pub value: Option<Bytes>,

@@ -28,7 +28,6 @@ pub struct WriteRuns {
 /// Deletes, or upserts, in one collection without a long pause.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WriteRun {
-    /// Their timeline.
     pub timeline: TimelineId,
     /// The last time without any of them.
     pub before_ms: UnixMillis,
@@ -36,11 +35,8 @@ pub struct WriteRun {
     pub until_ms: UnixMillis,
     /// The name of the collection.
     pub collection: String,
-    /// Its database.
     pub database: Option<String>,
-    /// Their rows.
     pub rows: u64,
-    /// The ID of the collection.
     pub collection_id: Option<CollectionId>,
     /// Whether they are upserts.
     pub is_upsert: bool,

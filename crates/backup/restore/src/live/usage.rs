@@ -22,7 +22,6 @@ use crate::limits::UNREFERENCED_AFTER;
 /// What fills a bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct UsageReport {
-    /// The bucket.
     pub bucket: String,
     /// The revision of the metadata.
     pub revision: Revision,

@@ -40,9 +40,7 @@ pub struct OpenedState {
     pub(super) version: u32,
     /// The ID of the archive.
     pub archive: String,
-    /// The timeline.
     pub timeline: TimelineId,
-    /// The revision.
     pub revision: Revision,
     /// Its time by the backup's clock.
     pub at_ms: UnixMillis,

@@ -25,7 +25,6 @@ use crate::whole;
 
 type Content = BoxStream<'static, Result<Bytes>>;
 
-/// The archived objects.
 pub(super) struct ArchivedObjects {
     pub(super) archive: HeldFiles,
     pub(super) served: ServedObjects,

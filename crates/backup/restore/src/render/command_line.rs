@@ -77,7 +77,6 @@ impl CommandLine {
         changed
     }
 
-    /// The command for a shell.
     pub(super) fn to_shell(&self) -> String {
         let words: String = self.flags.iter().flatten().map(|word| format!(" {}", shell_word(word))).collect();
         format!("{} {}{words}", eyrie_text::name_program(&self.verb), self.verb)

@@ -89,7 +89,6 @@ impl Renderer {
         Self::new(operation, ["--config", "eyrie.yaml"].iter().chain(words).map(|word| (*word).to_owned()))
     }
 
-    /// The operation.
     pub(crate) fn operation(&self) -> Operation {
         self.operation
     }

@@ -32,7 +32,6 @@ pub struct RestoreReport {
     pub shard: Option<Shard>,
     /// Objects copied in this run.
     pub objects_copied: u64,
-    /// Their bytes.
     pub bytes_copied: u64,
     /// Verified objects of this and earlier runs.
     #[serde(rename = "objects_whole")]

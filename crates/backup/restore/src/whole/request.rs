@@ -93,7 +93,6 @@ impl ObjectMode {
     }
 }
 
-/// Target of the objects.
 #[derive(Debug, Clone)]
 pub struct ObjectsTarget {
     /// Milvus's bucket.

@@ -21,7 +21,6 @@ use crate::limits::SUMMARY_COLLECTIONS_MAX;
 pub struct CollectionRows {
     /// Its name, with its database unless that is the default one.
     pub name: String,
-    /// Its aliases.
     pub aliases: Vec<String>,
     /// Its flushed and replayed rows, before `deletes`.
     pub rows: u64,

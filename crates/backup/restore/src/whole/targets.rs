@@ -20,7 +20,6 @@ use serde::{Deserialize, Serialize};
 
 use super::plan::RestorePlan;
 
-/// Target of the metadata.
 #[derive(Debug, Clone)]
 pub enum MetadataTarget {
     /// Data directories for members of a new cluster.
@@ -47,7 +46,6 @@ pub struct ClusterTarget {
 /// A member's directory.
 #[derive(Debug, Clone)]
 pub struct MemberTarget {
-    /// Its name.
     pub name: String,
     /// Its id.
     pub member: MemberId,
@@ -60,11 +58,8 @@ pub struct MemberTarget {
 /// Describes an unfinished restore: equal markers mean the same request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct RestoreMarker {
-    /// The archive.
     archive: String,
-    /// The timeline.
     timeline: u32,
-    /// The revision.
     revision: i64,
     /// The latest revision of the restored store.
     #[serde(rename = "serves")]

@@ -32,7 +32,6 @@ use crate::limits::{
 use crate::origin::{Origin, Verification};
 use crate::streams::{ByteStream, range_of};
 
-/// The cache.
 pub(crate) struct Cache {
     dir: PathBuf,
     origin: Arc<dyn Origin>,

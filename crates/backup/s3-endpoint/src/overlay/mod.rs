@@ -63,7 +63,6 @@ pub(crate) struct Upload {
     pub(crate) parts: BTreeMap<i32, Arc<Blob>>,
 }
 
-/// The overlay.
 pub(crate) struct Overlay {
     blobs: PathBuf,
     /// The next number for a file, a version or an upload.

@@ -12,7 +12,6 @@ use crate::cache::Wanted;
 use crate::limits::{ORIGIN_NAMES_AT_ONCE, READ_AHEAD_NAMES, READ_AHEAD_OBJECTS};
 use crate::origin::{Origin, OriginObject};
 
-/// The names.
 pub(crate) struct Names {
     origin: Arc<dyn Origin>,
     /// Each written or deleted name with its version, which is above 0. Deleted names stay, without an object.

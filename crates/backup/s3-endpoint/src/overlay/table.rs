@@ -13,7 +13,6 @@ use crate::limits::TABLE_CACHE_LEN;
 /// The name of a record, and its JSON with the CRC-32C of that.
 const RECORDS: TableDefinition<&str, (u32, &[u8])> = TableDefinition::new("records");
 
-/// A record.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Record {
@@ -46,7 +45,6 @@ pub(super) enum Record {
     },
 }
 
-/// The table.
 pub(super) struct Table {
     path: PathBuf,
     database: Database,

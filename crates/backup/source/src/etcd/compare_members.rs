@@ -21,9 +21,7 @@ const ASK_AGAIN_AFTER: Duration = Duration::from_millis(200);
 /// The response of one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberDigest {
-    /// The member.
     pub member: MemberId,
-    /// Its endpoint.
     pub endpoint: String,
     /// CRC-32C over the history up to the revision.
     pub hash: u32,

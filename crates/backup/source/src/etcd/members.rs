@@ -19,9 +19,7 @@ const LAG_MAX: u64 = 5_000;
 pub struct Member {
     /// Its URL.
     pub endpoint: String,
-    /// Its id.
     pub id: MemberId,
-    /// Its cluster.
     pub cluster: ClusterId,
     /// Its revision at the time of the request.
     pub revision: Revision,
@@ -31,7 +29,6 @@ pub struct Member {
     pub applied: u64,
     /// Whether it is a learner; learners can't serve snapshots.
     pub learner: bool,
-    /// Whether it is the leader.
     pub leader: bool,
     /// Whether it knows a leader.
     pub has_leader: bool,

@@ -43,7 +43,6 @@ pub struct DownloadedSnapshot {
     pub len: u64,
     /// SHA-256 of the file, including the trailing hash.
     pub sha256: [u8; 32],
-    /// The snapshot's revision.
     pub revision: Revision,
     /// Live keys at that revision.
     pub key_count: u64,

@@ -21,7 +21,6 @@ pub const ROOT_DEFAULT: &str = "by-dev";
 /// The location of Milvus's objects.
 #[derive(Debug, Clone)]
 pub struct MilvusBucket {
-    /// The bucket.
     pub bucket: Bucket,
     /// The root path in it.
     pub objects_at: ObjectRoot,

@@ -114,11 +114,8 @@ impl MessageTime {
 
 /// Looks up single messages of one channel.
 pub struct Probe<'a> {
-    /// A reader of its queue.
     pub reader: &'a mut dyn QueueReader,
-    /// The kind of that queue.
     pub kind: QueueKind,
-    /// The channel.
     pub channel: Channel,
 }
 

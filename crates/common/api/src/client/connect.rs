@@ -26,7 +26,6 @@ const KEEPALIVE_MIN: Duration = Duration::from_secs(10);
 
 /// Why an endpoint cannot be used, in Go's wording where it has one.
 #[derive(Debug, thiserror::Error)]
-#[allow(missing_docs, reason = "the message describes each variant")]
 pub enum ConnectError {
     #[error("Error while dialing dial tcp: {0}")]
     Address(#[from] AddressError),

@@ -91,9 +91,7 @@ impl Config {
 /// A user name and password. The password is never printed.
 #[derive(Clone, PartialEq, Eq)]
 pub struct User {
-    /// User name.
     pub name: String,
-    /// Password.
     pub password: String,
 }
 

@@ -19,7 +19,6 @@ pub struct Page {
     pub status: u16,
     /// The unparsed `Date` header.
     pub date: Option<String>,
-    /// The body.
     pub body: String,
     /// The server's certificate, if the connection uses TLS.
     pub certificate: Option<Vec<u8>>,

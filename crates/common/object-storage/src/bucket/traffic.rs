@@ -30,7 +30,6 @@ pub struct Traffic {
 /// The traffic of this process with one bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct CountedTraffic {
-    /// All of it.
     pub all: Traffic,
     /// The reads among it that were made for [`Purpose::Verification`].
     pub verification: Traffic,

@@ -13,14 +13,12 @@ use serde::de::{
 /// A YAML value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Node {
-    /// A scalar.
     Scalar {
         /// The source text without quotes.
         text: String,
         /// The type that YAML assigns to it.
         kind: Kind,
     },
-    /// A list.
     List(Vec<Node>),
     /// Keys and values in the order of the file, without duplicate keys.
     Map(Vec<(String, Node)>),

@@ -142,9 +142,7 @@ pub enum Document {
 /// Kind of a file listed by a manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Listed {
-    /// Rows.
     Rows,
-    /// Deletes.
     Deletes,
     /// Bloom filters, BM25 statistics, text and JSON indexes.
     Statistics,
@@ -193,9 +191,7 @@ pub fn is_written_again(path: &str) -> bool {
 /// One build of an index on one segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct IndexBuild {
-    /// The segment.
     pub segment: SegmentPath,
-    /// The build ID.
     pub build: BuildId,
     /// The attempt number.
     pub version: i64,
@@ -206,11 +202,8 @@ pub struct IndexBuild {
 /// One build of a text or JSON index on one segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct StatsBuild {
-    /// The segment.
     pub segment: SegmentPath,
-    /// The field.
     pub field: FieldId,
-    /// The build ID.
     pub build: BuildId,
     /// The attempt number.
     pub version: i64,
@@ -284,7 +277,6 @@ impl ObjectName {
         matches!(self, ObjectName::AsWritten(_) | ObjectName::Document(..) | ObjectName::Listed(..))
     }
 
-    /// The class of the object.
     pub fn class(&self) -> ObjectClass {
         match self {
             ObjectName::Log(LogKind::Insert, ..) => ObjectClass::InsertLog,

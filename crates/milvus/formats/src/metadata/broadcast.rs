@@ -53,13 +53,10 @@ pub struct Broadcast {
 /// What a broadcast does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BroadcastKind {
-    /// Creates a collection.
     CreateCollection,
     /// Drops a collection, with its indexes, its load and its grants.
     DropCollection,
-    /// Creates a partition.
     CreatePartition,
-    /// Drops this partition.
     DropPartition(PartitionId),
     /// Removes all rows of a collection.
     Truncate,

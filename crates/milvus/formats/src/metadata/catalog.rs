@@ -34,7 +34,6 @@ pub struct Catalog {
     pub snapshot_jobs: SnapshotJobs,
     /// Number of file resources uploaded by users for analyzers.
     pub file_resources: u64,
-    /// Collections.
     pub collections: BTreeMap<CollectionId, Collection>,
     /// Segments, including dropped ones. Those of a committed import count as visible.
     pub segments: SegmentTable,
@@ -48,9 +47,7 @@ pub struct Catalog {
     pub compactions: BTreeMap<TaskId, proto::CompactionTask>,
     /// Schema changes in progress (2.6).
     pub broadcasts: BTreeSet<String>,
-    /// Users.
     pub users: BTreeSet<String>,
-    /// Roles.
     pub roles: BTreeSet<String>,
     /// The upper bound of all timestamps allocated so far, in milliseconds since the Unix epoch. Milvus saves it in
     /// advance.
@@ -59,14 +56,11 @@ pub struct Catalog {
     pub unparsed_keys: Vec<UnparsedKey>,
 }
 
-/// A collection.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Collection {
     /// The database; `None` in values older than databases.
     pub database: Option<DatabaseId>,
-    /// The name.
     pub name: String,
-    /// The state.
     pub state: CollectionState,
     /// Time of creation.
     pub created: HybridTs,
@@ -76,11 +70,9 @@ pub struct Collection {
     pub fields: BTreeMap<FieldId, String>,
     /// Partition names by ID.
     pub partitions: BTreeMap<PartitionId, String>,
-    /// The aliases.
     pub aliases: BTreeSet<String>,
     /// The indexes, without deleted ones.
     pub indexes: BTreeMap<IndexId, Index>,
-    /// Whether the collection is loaded.
     pub loaded: bool,
     /// Time to live of its rows in seconds, if set.
     pub ttl_secs: Option<u64>,
@@ -118,7 +110,6 @@ impl std::fmt::Display for ImportObstacle {
     }
 }
 
-/// State of a collection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CollectionState {
@@ -129,14 +120,12 @@ pub enum CollectionState {
     Creating,
     /// Being dropped.
     Dropping,
-    /// Dropped.
     Dropped,
 }
 
 /// An index of a collection.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Index {
-    /// The name.
     pub name: String,
     /// The index type, as set by the user.
     pub kind: String,

@@ -52,7 +52,6 @@ pub struct Census {
 pub struct WriteState {
     /// The `etcd.rootPath` of its Milvus.
     pub root: String,
-    /// Its ID.
     pub id: CollectionId,
     /// Its name in Milvus's API.
     pub name: CollectionName,
@@ -69,7 +68,6 @@ pub struct WriteState {
 /// A segment that has the same messages twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DoubledSegment {
-    /// Its collection.
     pub collection: CollectionId,
     /// Its ID.
     pub segment: SegmentId,
@@ -80,7 +78,6 @@ pub struct DoubledSegment {
 /// A segment whose key counts fewer rows than before. Milvus no longer serves them, although their files remain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShrunkSegment {
-    /// Its collection.
     pub collection: CollectionId,
     /// Its ID.
     pub segment: SegmentId,

@@ -50,7 +50,6 @@ pub struct DamagedSegment {
     pub deletes_of_others: i64,
     /// Whether further rows of it may be in the message queue.
     pub growing: bool,
-    /// The damaged files.
     pub files: Vec<DamagedFile>,
 }
 

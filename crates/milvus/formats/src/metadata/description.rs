@@ -58,33 +58,25 @@ pub struct Description {
     pub channels: BTreeMap<String, u64>,
 }
 
-/// A database.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct DatabaseDescription {
-    /// The name.
     pub name: String,
     /// The collections, ordered by ID.
     pub collections: Vec<CollectionDescription>,
 }
 
-/// A collection.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct CollectionDescription {
-    /// The ID.
     pub id: CollectionId,
-    /// The name.
     pub name: String,
-    /// The state.
     pub state: CollectionState,
     /// Names of the partitions.
     pub partitions: Vec<String>,
-    /// The aliases.
     pub aliases: Vec<String>,
     /// Number of user-defined fields.
     pub fields: usize,
     /// Index types by index name.
     pub indexes: BTreeMap<String, String>,
-    /// Whether the collection is loaded.
     pub loaded: bool,
     /// Whether only some of its partitions are loaded, so that a query counts only their rows.
     #[serde(skip)]

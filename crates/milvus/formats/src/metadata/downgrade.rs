@@ -54,7 +54,6 @@ pub enum Feature {
     Manifest,
     /// An L0 segment.
     LevelZero,
-    /// A text index.
     TextIndex,
     /// A JSON index, by data format.
     JsonIndex(i64),
@@ -62,15 +61,12 @@ pub enum Feature {
     LogFormat,
     /// An index below `index_v1/`.
     IndexPath,
-    /// A field type.
     FieldType(i32),
     /// A scalar field that is nullable or has a default value.
     OptionalField,
     /// A nullable vector field.
     NullableVector,
-    /// A function type.
     FunctionType(i32),
-    /// An external collection.
     ExternalCollection,
     /// A value that this crate cannot decode.
     BadValue,

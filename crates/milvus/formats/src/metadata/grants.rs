@@ -17,7 +17,6 @@ pub const OBJECT_TYPE: &str = "Collection";
 /// A privilege of a role.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Grant {
-    /// The role.
     pub role: String,
     /// The privilege, as Milvus's API names it.
     pub privilege: String,
@@ -48,7 +47,6 @@ pub struct EndangeredGrants {
     /// The ID of the live collection.
     pub collection_id: i64,
     dropped_ids: Vec<i64>,
-    /// The grants.
     pub grants: BTreeSet<Grant>,
 }
 

@@ -35,7 +35,6 @@ const REASON_OF_JOB: u32 = 12;
 pub struct Import {
     /// The name of the target collection.
     pub collection: String,
-    /// Its ID.
     #[serde(skip)]
     pub collection_id: CollectionId,
     /// The source files.
@@ -58,10 +57,8 @@ pub enum ImportStage {
     Committed(ImportCommit),
 }
 
-/// The commit of an import.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImportCommit {
-    /// The job.
     pub job: TaskId,
     /// When it took effect, by physical channel.
     times: BTreeMap<String, HybridTs>,

@@ -152,7 +152,6 @@ pub enum LogKind {
 }
 
 impl LogKind {
-    /// All kinds.
     pub const ALL: [LogKind; 4] = [LogKind::Insert, LogKind::Delta, LogKind::Stats, LogKind::Bm25];
 
     /// The name used in keys.

@@ -19,9 +19,7 @@ pub struct SegmentTable(PagedMap<SegmentPath, Segment>);
 /// A segment with its logs.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Segment {
-    /// The state.
     pub state: SegmentState,
-    /// The level.
     pub level: SegmentLevel,
     /// Number of rows according to the segment's key.
     pub rows: i64,
@@ -80,7 +78,6 @@ impl SegmentTable {
         self.0.get(path)
     }
 
-    /// The state of a segment.
     pub fn state_of(&self, path: &SegmentPath) -> Option<SegmentState> {
         self.0.read(path, |segment| segment.state)
     }
@@ -106,7 +103,6 @@ impl SegmentTable {
         self.0.get_or_insert_with(path, Segment::default)
     }
 
-    /// Marks a segment as dropped.
     pub fn mark_dropped(&mut self, path: SegmentPath) {
         self.get_or_leftover(path).state = SegmentState::Dropped;
     }

@@ -67,7 +67,6 @@ pub struct SnapshotJobs {
 /// A collection that has only a part of the snapshot from which it was being restored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct UnfinishedRestore {
-    /// Its ID.
     #[serde(skip)]
     pub collection_id: CollectionId,
     /// Its name, with its database.

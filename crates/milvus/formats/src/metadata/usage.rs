@@ -40,7 +40,6 @@ pub struct Usage {
 /// The objects of one collection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct CollectionUsage {
-    /// Its ID.
     pub id: CollectionId,
     /// Its name with the database; `None` if it no longer exists.
     pub name: Option<String>,

@@ -16,17 +16,12 @@ pub const TOMBSTONE: [u8; 3] = [0xE2, 0x9B, 0xBC];
 pub enum Value {
     /// The entry is deleted; Milvus removes the key later.
     Tombstone,
-    /// A database.
     Database(proto::DatabaseInfo),
     /// A collection; its fields have their own keys.
     Collection(proto::CollectionInfo),
-    /// A partition.
     Partition(proto::PartitionInfo),
-    /// A field.
     Field(proto::FieldSchema),
-    /// An alias.
     Alias(proto::AliasInfo),
-    /// A segment.
     Segment(Box<proto::SegmentInfo>),
     /// The logs of one field.
     Logs(proto::FieldBinlog),
@@ -38,13 +33,10 @@ pub enum Value {
     SegmentIndex(proto::SegmentIndex),
     /// A channel watched by a node.
     ChannelWatch(proto::ChannelWatchInfo),
-    /// An import job.
     ImportJob(proto::ImportJob),
-    /// An import task.
     ImportTask(proto::ImportTask),
     /// A pre-import task, which scans the files before the import.
     PreImportTask(proto::PreImportTask),
-    /// A compaction task.
     CompactionTask(proto::CompactionTask),
     /// An analysis task before a clustering compaction.
     AnalyzeTask(proto::AnalyzeTask),
@@ -152,7 +144,6 @@ fn is_root_coord(key: &Key) -> bool {
     )
 }
 
-/// State of a segment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SegmentState {
@@ -196,7 +187,6 @@ impl SegmentState {
     }
 }
 
-/// Level of a segment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SegmentLevel {

@@ -64,13 +64,10 @@ pub struct Moved {
 /// Row counts of a collection; available only where it is loaded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Compared {
-    /// Name in the source.
     pub source: CollectionName,
-    /// Name in the target.
     pub target: CollectionName,
     /// Rows in the source before and after the move.
     pub source_rows: Option<(u64, u64)>,
-    /// Rows in the target.
     pub target_rows: Option<u64>,
 }
 

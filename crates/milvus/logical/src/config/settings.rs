@@ -22,7 +22,6 @@ pub struct Settings {
     pub etcd: EtcdSettings,
     /// Milvus's object storage.
     pub storage: StorageSettings,
-    /// Backup storage.
     pub backup: StorageSettings,
     /// Concurrency limits.
     pub concurrency: Concurrency,

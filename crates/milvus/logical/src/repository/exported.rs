@@ -16,7 +16,6 @@ use crate::{Error, ErrorKind, Result};
 pub(crate) struct Exported {
     /// Folder of the export, relative to the backup folder.
     pub(crate) root: String,
-    /// Its objects.
     pub(crate) objects: BTreeMap<String, Object>,
     /// Number of rows, including deleted ones; `None` if a segment file can't be read.
     pub(crate) rows: Option<u64>,

@@ -33,9 +33,7 @@ pub struct Store {
 /// A backup in a listing.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Listed {
-    /// Name.
     pub name: BackupName,
-    /// State.
     pub state: State,
     /// Content of the smallest metadata file; `None` if it does not exist.
     pub info: Option<BackupInfo>,

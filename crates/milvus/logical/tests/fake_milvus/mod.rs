@@ -292,7 +292,6 @@ impl FakeMilvus {
         self.state.lock().unwrap().lists = lists.iter().copied().collect();
     }
 
-    /// Drops a collection.
     pub(crate) fn drop_collection_now(&self, name: &str) {
         self.state.lock().unwrap().collections.remove(name);
     }

@@ -17,7 +17,6 @@ use crate::replacement::{Step, is_new_learner};
 pub struct JoinRequest<'a> {
     /// Its old self. It is named, so that a delayed request cannot remove the successor.
     pub replaces: Option<MemberId>,
-    /// Its peer URLs.
     pub peer_urls: &'a [String],
     /// An unused ID for the learner.
     pub new_id: MemberId,

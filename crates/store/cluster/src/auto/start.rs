@@ -44,7 +44,6 @@ pub struct EmptyMember {
     pub own: Member,
     /// The cluster that the listed members would found.
     pub cluster: ClusterId,
-    /// The archive.
     pub archive: Archive,
     /// It has evidence that the cluster has run before.
     pub knows_of_cluster: bool,
@@ -57,7 +56,6 @@ pub enum Start {
     Found,
     /// Begins without data under an ID that the cluster has for it, and that has never been used.
     Take {
-        /// The cluster.
         cluster: ClusterId,
         /// The ID.
         member: MemberId,
@@ -66,7 +64,6 @@ pub enum Start {
     },
     /// Asks the leader for a new ID.
     Join {
-        /// The cluster.
         cluster: ClusterId,
         /// Its old self, which must be removed first.
         replaces: Option<MemberId>,

@@ -4,7 +4,6 @@ use super::flag::{Flag, HELP};
 
 /// A command or a group of commands. `R` is what runs it, usually a function.
 pub struct Command<R: 'static> {
-    /// Its name.
     pub name: &'static str,
     /// Its arguments, for the help page.
     pub arguments: &'static str,
@@ -58,7 +57,6 @@ impl<R> Command<R> {
 pub struct CommandPath<R: 'static>(Vec<&'static Command<R>>);
 
 impl<R> CommandPath<R> {
-    /// The path of the root command.
     pub(super) fn root(root: &'static Command<R>) -> CommandPath<R> {
         CommandPath(vec![root])
     }
@@ -68,7 +66,6 @@ impl<R> CommandPath<R> {
         CommandPath(self.0.iter().copied().chain([child]).collect())
     }
 
-    /// Whether the command is the root command.
     pub(super) fn is_root(&self) -> bool {
         self.0.len() == 1
     }

@@ -101,12 +101,10 @@ impl Flag {
         Flag::new(name, Kind::Text, default, usage)
     }
 
-    /// A duration.
     pub const fn duration(name: &'static str, default: &'static str, usage: &'static str) -> Flag {
         Flag::new(name, Kind::Duration, default, usage)
     }
 
-    /// A list.
     pub const fn list(name: &'static str, default: &'static str, usage: &'static str) -> Flag {
         Flag::new(name, Kind::List, default, usage)
     }

@@ -14,7 +14,6 @@ use self::quote::quote;
 
 /// Why a text is not a number, a boolean or a duration. The messages are those of Go's `strconv` and `time`.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "the message describes each variant")]
 pub enum ParseError {
     #[error("strconv.{function}: parsing {}: invalid syntax", quote(.text.as_bytes()))]
     Syntax { function: &'static str, text: String },

@@ -81,7 +81,6 @@ pub(crate) trait Reply {
 }
 
 /// Prints responses in one format. Methods that a format does not override call [`Printer::reply`].
-#[allow(missing_docs)]
 pub(crate) trait Printer {
     /// The format's name.
     fn format(&self) -> &'static str;

@@ -8,7 +8,6 @@ use crate::{Error, atomic};
 /// Which server a restored data directory is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum DataDirFormat {
-    /// Eyrie.
     #[default]
     Eyrie,
     /// etcd 3.5 or later, also the one inside Milvus.

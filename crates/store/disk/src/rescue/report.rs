@@ -22,7 +22,6 @@ pub enum Outcome {
 pub enum StoreFormat {
     /// etcd: bbolt and its write-ahead log.
     Etcd,
-    /// Eyrie.
     Eyrie,
 }
 
@@ -32,7 +31,6 @@ pub enum StoreFormat {
 pub struct DirectoryReport {
     /// As it was given.
     pub path: String,
-    /// Its format.
     pub format: StoreFormat,
     /// The cluster's ID in hex, if a file still has it.
     pub cluster_id: Option<String>,

@@ -45,7 +45,6 @@ pub struct Batch {
 pub struct ContentChecksum {
     /// Number of records.
     pub records: u64,
-    /// Sum of their checksums.
     pub sum: u64,
 }
 

@@ -22,7 +22,6 @@ const KIND_HARD_STATE: u8 = 2;
 const KIND_LOG_START: u8 = 3;
 const KIND_SYNC_MARKER: u8 = 4;
 
-/// The header of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
     pub(crate) sequence: u64,

@@ -38,7 +38,6 @@ pub struct ForwardResult {
 pub enum ForwardError {
     /// It is not the leader, or cannot append this now.
     NotLeader,
-    /// Its disk is full.
     DiskFull,
 }
 

@@ -112,7 +112,6 @@ pub enum Action<H: Host> {
     Write {
         /// To be reported in [`LogStatus::written`].
         number: u64,
-        /// The entries.
         entries: Vec<Entry>,
         /// The hard state, if it changed.
         hard_state: Option<HardState>,

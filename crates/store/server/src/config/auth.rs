@@ -6,7 +6,6 @@ use std::time::Duration;
 /// Authentication settings.
 #[derive(Debug, Clone)]
 pub struct AuthSettings {
-    /// The kind of token.
     pub token: TokenKind,
     /// How long a simple token is valid after its last use.
     pub simple_token_ttl: Duration,
@@ -23,7 +22,6 @@ impl Default for AuthSettings {
     }
 }
 
-/// The kinds of token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TokenKind {
     /// Random tokens that every member keeps in memory.

@@ -12,7 +12,6 @@ use x509_parser::nom;
 
 /// A file or a setting of TLS that cannot be used. Every error about a file names it.
 #[derive(Debug, thiserror::Error)]
-#[allow(missing_docs, reason = "the message describes each variant")]
 pub enum TlsError {
     #[error("cannot read {}: {source}{}", .file.display(), advise_reading(.source))]
     Unreadable { file: PathBuf, source: io::Error },

@@ -18,7 +18,6 @@ pub(crate) enum RequiredRole {
 
 use RequiredRole::{Anonymous, Authenticated, EachMessage, Root};
 
-/// The table.
 #[rustfmt::skip]
 pub(super) const TABLE: &[(&str, RequiredRole)] = &[
     // Permissions for keys are checked by the read itself, and when a command is applied.

@@ -38,7 +38,6 @@ enum DecodedEntry {
     Membership(MembershipChange, AuthoredCommand),
 }
 
-/// The result of an entry.
 struct EntryResult {
     index: u64,
     term: u64,

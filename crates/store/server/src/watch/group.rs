@@ -128,7 +128,6 @@ pub(super) enum FetchedEvents {
 #[derive(Debug)]
 pub(super) struct Batch {
     first: Revision,
-    /// The last revision of the batch.
     pub(super) last: Revision,
     /// The watcher has received everything, and is idle now.
     pub(super) idle: bool,

@@ -10,7 +10,6 @@ use crate::watch::limits::LOOKUPS_PER_LOCK_MAX;
 /// The store at one point in time.
 #[derive(Debug)]
 pub struct View<R> {
-    /// Its revision.
     pub revision: Revision,
     /// History before this revision is compacted; 0 if there was no compaction.
     pub compacted: Revision,

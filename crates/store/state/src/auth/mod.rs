@@ -42,7 +42,6 @@ pub enum Author {
     Store,
     /// A user authenticated by token, certificate or password.
     User {
-        /// User name.
         name: Arc<str>,
         /// Auth revision at the time of authentication. If it has changed since, the request is rejected.
         revision: AuthRevision,
@@ -52,7 +51,6 @@ pub enum Author {
 /// The type of a permission. The numbers are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
-#[allow(missing_docs)]
 pub enum Access {
     Read = 0,
     Write = 1,
@@ -69,7 +67,6 @@ impl Access {
 /// A permission for a key or a key range, in etcd's encoding: `range_end` is empty for a single key and `\0` for an
 /// unbounded range.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct Permission {
     pub access: Access,
     pub key: Bytes,
@@ -108,7 +105,6 @@ pub struct Role {
 
 /// A change of users or roles, or enabling or disabling authentication.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum AuthChange {
     Enable,
     Disable,

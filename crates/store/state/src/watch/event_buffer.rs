@@ -70,7 +70,6 @@ impl<T> EventBuffer<T> {
         self.entries.len()
     }
 
-    /// Whether the buffer is empty.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }

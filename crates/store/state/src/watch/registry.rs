@@ -16,7 +16,6 @@ pub struct GroupId(pub u32);
 /// The events of one revision that match a group, as ascending indexes into the revision's events.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Match {
-    /// The group.
     pub group: GroupId,
     /// Event indexes; never empty.
     pub events: SmallVec<[u32; 4]>,

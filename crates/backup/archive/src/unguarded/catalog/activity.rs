@@ -32,7 +32,6 @@ impl Fence {
         &self.bucket
     }
 
-    /// The writer.
     pub fn writer(&self) -> &WriterId {
         &self.writer
     }

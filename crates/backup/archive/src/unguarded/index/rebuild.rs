@@ -46,7 +46,6 @@ use crate::{ErrorKind, Result};
 /// An object index, and what had to be reconstructed.
 #[derive(Debug, Default)]
 pub struct Reading {
-    /// The index.
     pub index: Index,
     /// Index files that are missing, damaged or without their record, and lost records; each with the reason.
     pub damaged: Vec<(StoredPath, String)>,

@@ -45,7 +45,6 @@ pub(crate) struct Sweep {
 /// Result of deletions.
 #[derive(Debug, Clone, Default)]
 pub struct Deleted {
-    /// Deleted files.
     pub files: u64,
     /// Files that the store refused to delete, up to a limit.
     pub left: Vec<UndeletedFile>,

@@ -17,7 +17,6 @@ use super::findings::Findings;
 use super::packs::check_pack;
 use crate::limits::PACKS_READ_AT_ONCE;
 
-/// The result of a check.
 #[derive(Clone)]
 pub(super) enum CheckResult {
     Well,

@@ -18,7 +18,6 @@ use crate::limits::{FINDINGS_LISTED_MAX, REPAIRED_AT_ONCE_MAX};
 /// The report. Fields may be added; existing ones keep their meaning.
 #[derive(Debug, Clone, Serialize)]
 pub struct Report {
-    /// The id of the archive.
     pub archive: ArchiveId,
     /// Its latest record.
     pub head: Seq,
@@ -102,7 +101,6 @@ impl CheckedState {
 /// Revisions with missing or damaged data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct IncompleteRange {
-    /// The revisions.
     pub revisions: ReferencedRange,
     /// What they lack.
     pub why: String,

@@ -33,7 +33,6 @@ pub struct AdoptionSummary {
     pub incomplete: Vec<u32>,
     /// Objects adopted in this run.
     pub objects: u64,
-    /// Their bytes.
     pub bytes: u64,
 }
 

@@ -41,7 +41,6 @@ pub struct ShardSummary {
     pub complete: bool,
     /// Objects copied in this run.
     pub objects: u64,
-    /// Their bytes.
     pub bytes: u64,
     /// Objects that earlier runs have copied.
     pub copied_before: u64,

@@ -46,14 +46,12 @@ pub(crate) enum IndexUpdate {
     /// Referenced again from this revision on. Until this is recorded, retention may delete the object, so the revision
     /// does not count as mirrored.
     Used {
-        /// Its path.
         path: String,
         /// The first revision.
         from: Revision,
     },
     /// No longer referenced.
     Released {
-        /// Its path.
         path: String,
         /// The last revision that references it.
         to: Revision,

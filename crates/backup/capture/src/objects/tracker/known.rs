@@ -48,7 +48,6 @@ pub(super) struct Recorded {
 /// One version of an object's content, and its file in the archive.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Content {
-    /// Its hash.
     pub hash: FileHash,
     /// Its size in bytes.
     pub len: u64,

@@ -19,7 +19,6 @@ pub struct Closing {
     pub path: StoredPath,
     /// Its content.
     pub bytes: Vec<u8>,
-    /// The record.
     pub record: RecordBody,
 }
 

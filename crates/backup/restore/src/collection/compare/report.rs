@@ -36,7 +36,6 @@ pub struct ComparisonReport {
 pub struct CollectionComparison {
     /// `DATABASE.NAME`.
     pub collection: String,
-    /// Its ID.
     pub id: i64,
     /// The result.
     #[serde(flatten)]

@@ -84,11 +84,9 @@ pub(super) struct Session {
 /// Who chooses the key of a row that comes back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum KeySource {
-    /// The client.
     Client,
     /// The client in an insert, but Milvus in an upsert.
     ClientInInserts,
-    /// Milvus.
     Milvus,
 }
 
@@ -105,7 +103,6 @@ struct Start<'a> {
 }
 
 impl PreparedUndo {
-    /// The plan.
     pub fn plan(&self) -> &UndoPlan {
         &self.plan
     }

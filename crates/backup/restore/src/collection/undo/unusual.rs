@@ -27,7 +27,6 @@ pub struct UnusualRequests {
     pub from_ms: UnixMillis,
     /// The time of the last one.
     pub to_ms: UnixMillis,
-    /// Their rows.
     pub rows: u64,
     /// The size of the smallest one, if smaller deletes or upserts are between them.
     pub min_rows: Option<u64>,

@@ -49,7 +49,6 @@ pub(crate) struct History {
     summary: Option<Summary>,
 }
 
-/// The live keys.
 #[derive(Debug)]
 pub(crate) struct LiveKeys {
     pub(crate) revision: i64,

@@ -72,7 +72,6 @@ impl Pairs {
         })
     }
 
-    /// The records.
     pub(crate) fn records(&self) -> impl Iterator<Item = Bytes> + Clone {
         let mut blocks = self.blocks.iter();
         let mut rest = Bytes::new();

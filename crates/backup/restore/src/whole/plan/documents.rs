@@ -18,7 +18,6 @@ use crate::limits::DOCUMENTS_AT_ONCE;
 pub(super) enum DocumentSource<'a> {
     /// The archive, at the revision of the index.
     Archive {
-        /// Its files.
         files: &'a HeldFiles,
         /// The object index.
         index: &'a Index,

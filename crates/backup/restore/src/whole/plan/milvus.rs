@@ -40,7 +40,6 @@ pub(super) struct MilvusInstance {
     pub(super) catalog: Catalog,
     /// Its object references; `None` if the archive does not keep its objects.
     pub(super) references: Option<References>,
-    /// Its snapshots.
     pub(super) snapshots: MilvusSnapshots,
     /// Whether the archive keeps its objects, or no objects at all.
     has_objects: bool,

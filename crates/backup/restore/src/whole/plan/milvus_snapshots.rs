@@ -41,9 +41,7 @@ pub(in crate::whole) struct MovedFile {
     part: SnapshotPart,
     from: ObjectRoot,
     to: ObjectRoot,
-    /// The archived file.
     pub(in crate::whole) archived: Entry,
-    /// The restored file.
     restored: Entry,
 }
 

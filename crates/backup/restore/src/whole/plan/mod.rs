@@ -82,9 +82,7 @@ pub struct RestorePlan {
     /// The point in time. The next three fields describe it in JSON.
     #[serde(skip)]
     pub point: Point,
-    /// The timeline.
     pub timeline: TimelineId,
-    /// The revision to restore.
     pub revision: Revision,
     /// Its time by the backup's clock.
     pub at_ms: UnixMillis,
@@ -157,9 +155,7 @@ pub struct ObjectsPlan {
     pub shard: Option<Shard>,
     /// Objects that the revision needs.
     pub wanted: u64,
-    /// Objects to copy.
     pub copy: u64,
-    /// Their bytes.
     pub copy_bytes: u64,
     /// Objects that exist already with the same content.
     pub present: u64,

@@ -54,7 +54,6 @@ pub struct PreparedRestore {
 }
 
 impl PreparedRestore {
-    /// The plan.
     pub fn plan(&self) -> &RestorePlan {
         &self.plan
     }

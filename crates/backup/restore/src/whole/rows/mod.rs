@@ -97,7 +97,6 @@ impl QueueTarget {
 pub struct RowsPlan {
     /// The address of the queue.
     pub queue: String,
-    /// Its kind.
     #[serde(skip)]
     pub kind: QueueKind,
     /// Whether it is a Woodpecker that has run as a service.
@@ -117,7 +116,6 @@ pub struct RowsPlan {
     pub cut: HybridTs,
     /// Files of the row log that are read.
     pub files: u64,
-    /// Their bytes.
     pub bytes: u64,
     /// The collections that get messages.
     pub collections: Vec<ReplayedCollection>,

@@ -11,7 +11,6 @@ use crate::backends::xml;
 use crate::object_store::{Entry, Stat};
 use crate::store_error::StoreError;
 
-/// An error response.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct ErrorResponse {
     pub(super) status: u16,

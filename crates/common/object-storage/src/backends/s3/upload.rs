@@ -83,7 +83,6 @@ impl Upload {
         Ok(())
     }
 
-    /// Completes the upload.
     async fn complete(&self) -> Result<(), StoreError> {
         let part = |(number, mark): (&usize, &String)| {
             format!("<Part><PartNumber>{number}</PartNumber><ETag>{}</ETag></Part>", escape(mark))

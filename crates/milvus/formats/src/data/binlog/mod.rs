@@ -85,9 +85,7 @@ pub struct Event<'b> {
 /// A parsed log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Log<'b> {
-    /// The descriptor.
     pub descriptor: Descriptor,
-    /// The events.
     pub events: Vec<Event<'b>>,
 }
 

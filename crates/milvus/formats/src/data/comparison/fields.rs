@@ -33,7 +33,6 @@ pub struct ComparedFields {
 /// A field beside the primary key.
 #[derive(Debug)]
 pub struct ComparedField {
-    /// Its schema.
     pub schema: FieldSchema,
     /// The layout of rows that have only this field.
     pub layout: RowLayout,

@@ -11,9 +11,7 @@ use crate::ids::HybridTs;
 /// A recent write in the archive, whose key Milvus is asked for.
 #[derive(Debug, Clone)]
 pub struct SampledRow {
-    /// Its key.
     pub key: PrimaryKey,
-    /// Its time.
     pub time: HybridTs,
     /// Its values; `None` for a delete.
     pub values: Option<FieldValues>,

@@ -21,11 +21,8 @@ const DEFAULT_ANALYZER: &str = "default";
 /// A field that a BM25 function fills.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TermField {
-    /// Its ID.
     pub id: i64,
-    /// Its name.
     pub name: String,
-    /// The field with the texts.
     pub text_id: i64,
     /// The field that names the analyzer of each text, if there are several.
     pub selector_id: Option<i64>,

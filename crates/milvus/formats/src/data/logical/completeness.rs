@@ -23,7 +23,6 @@ const STRUCT_TYPE_MIN: i32 = 200;
 pub struct IncompleteSegment {
     /// Database and name of its collection.
     pub collection: String,
-    /// Its ID.
     pub segment_id: i64,
     /// Names of the fields.
     pub fields: Vec<String>,

@@ -35,9 +35,7 @@ pub struct Manifest {
 /// A collection that is missing or incomplete.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailedCollection {
-    /// The database.
     pub database: String,
-    /// The name.
     pub name: String,
     /// The reason.
     pub why: String,

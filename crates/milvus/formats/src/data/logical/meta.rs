@@ -43,9 +43,7 @@ macro_rules! message {
 }
 
 message! {
-    /// A backup.
     BackupInfo {
-        /// The ID.
         id: String;
         /// [`STATE_SUCCESS`], or another state.
         state_code: i32, always;
@@ -61,7 +59,6 @@ message! {
         name: String;
         /// Hybrid timestamp: milliseconds << 18, plus a counter.
         backup_timestamp: u64;
-        /// The collections.
         collection_backups: Vec<CollectionBackup>;
         /// Total size of the logs in bytes.
         size: i64, always;
@@ -71,7 +68,6 @@ message! {
         rbac_meta: Option<RbacMeta>;
         /// Position of the replication channel (2.5).
         rpc_channel_info: Option<serde_json::Value>;
-        /// The databases.
         database_backups: Vec<DatabaseBackup>;
         /// Flush messages of all channels (2.6.11).
         flush_all_msgs_base64: BTreeMap<String, String>;
@@ -83,13 +79,9 @@ message! {
         format: String;
     }
 
-    /// A database.
     DatabaseBackup {
-        /// The name.
         db_name: String;
-        /// The ID.
         db_id: i64;
-        /// The properties.
         properties: Vec<KeyValue>;
         /// The key of the encryption zone.
         ezk: String;
@@ -97,13 +89,10 @@ message! {
 
     /// A key-value pair.
     KeyValue {
-        /// The key.
         key: String;
-        /// The value.
         value: String;
     }
 
-    /// A collection.
     CollectionBackup {
         /// ID within the backup; only written by old releases.
         id: String;
@@ -121,21 +110,17 @@ message! {
         collection_id: i64;
         /// The database; empty for `default`.
         db_name: String;
-        /// The name.
         collection_name: String;
-        /// The schema.
         schema: Option<CollectionSchema>;
         /// Number of shards.
         shards_num: i32;
         /// 0 strong, 1 session, 2 bounded, 3 eventually, 4 customized.
         consistency_level: i32;
-        /// The partitions.
         partition_backups: Vec<PartitionBackup>;
         /// Hybrid timestamp up to which all data is included.
         backup_timestamp: u64;
         /// Size of the logs in bytes.
         size: i64, always;
-        /// Whether the collection has an index.
         has_index: bool, always;
         /// The indexes.
         index_infos: Vec<IndexInfo>;
@@ -147,17 +132,13 @@ message! {
         channel_checkpoints: BTreeMap<String, String>;
         /// Deletes that apply to all partitions.
         l0_segments: Vec<SegmentBackup>;
-        /// The properties.
         properties: Vec<KeyValue>;
         /// The database ID.
         db_id: i64;
         /// Hybrid timestamp of the creation.
         created_timestamp: u64;
-        /// Names of the virtual channels.
         virtual_channel_names: Vec<String>;
-        /// Names of the physical channels.
         physical_channel_names: Vec<String>;
-        /// The aliases.
         aliases: Vec<String>;
         /// The export by Milvus (3.0).
         snapshot_backup: Option<SnapshotBackup>;
@@ -173,11 +154,8 @@ message! {
         total_bytes: i64;
     }
 
-    /// The schema of a collection.
     CollectionSchema {
-        /// The collection's name.
         name: String;
-        /// The description.
         description: String;
         /// Whether Milvus generates primary keys.
         "autoID" auto_id: bool;
@@ -185,7 +163,6 @@ message! {
         fields: Vec<FieldSchema>;
         /// Whether rows may have fields that are not in the schema.
         enable_dynamic_field: bool;
-        /// The properties.
         properties: Vec<KeyValue>;
         /// Functions that compute fields from others (2.5).
         functions: Vec<FunctionSchema>;
@@ -193,15 +170,11 @@ message! {
         struct_array_fields: Vec<StructArrayField>;
     }
 
-    /// A field.
     FieldSchema {
         /// The field ID, which is part of log paths.
         "fieldID" field_id: i64;
-        /// The name.
         name: String;
-        /// Whether this is the primary key.
         is_primary_key: bool;
-        /// The description.
         description: String;
         /// Milvus's number of the data type.
         data_type: i32;
@@ -219,7 +192,6 @@ message! {
         default_value: Option<serde_json::Value>;
         /// Whether this field stores all values without a field in the schema.
         is_dynamic: bool;
-        /// Whether this is the partition key.
         is_partition_key: bool;
         /// Whether this is the clustering key; only written by Eyrie.
         is_clustering_key: bool;
@@ -235,35 +207,24 @@ message! {
 
     /// A function that computes fields.
     FunctionSchema {
-        /// The name.
         name: String;
-        /// The ID.
         id: i64;
-        /// The description.
         description: String;
         /// 1 BM25, 2 text embedding.
         "type" kind: i32;
-        /// Names of the input fields.
         input_field_names: Vec<String>;
-        /// IDs of the input fields.
         input_field_ids: Vec<i64>;
-        /// Names of the output fields.
         output_field_names: Vec<String>;
-        /// IDs of the output fields.
         output_field_ids: Vec<i64>;
         /// The parameters.
         params: Vec<KeyValue>;
     }
 
-    /// An array of structs.
     StructArrayField {
         /// The field ID.
         "fieldID" field_id: i64;
-        /// The name.
         name: String;
-        /// The description.
         description: String;
-        /// Fields of the struct.
         fields: Vec<FieldSchema>;
         /// The parameters.
         type_params: Vec<KeyValue>;
@@ -271,13 +232,10 @@ message! {
         nullable: bool;
     }
 
-    /// An index.
     IndexInfo {
         /// Name of the indexed field.
         field_name: String;
-        /// The name.
         index_name: String;
-        /// The index type.
         index_type: String;
         /// The parameters.
         params: BTreeMap<String, String>;
@@ -301,15 +259,11 @@ message! {
         max_index_version: i32;
     }
 
-    /// A partition.
     PartitionBackup {
         /// The partition ID in Milvus.
         partition_id: i64;
-        /// The name.
         partition_name: String;
-        /// The collection ID.
         collection_id: i64;
-        /// The segments.
         segment_backups: Vec<SegmentBackup>;
         /// Size of the logs in bytes.
         size: i64, always;
@@ -317,11 +271,9 @@ message! {
         load_state: String;
     }
 
-    /// A segment.
     SegmentBackup {
         /// The segment ID in Milvus.
         segment_id: i64;
-        /// The collection ID.
         collection_id: i64;
         /// The partition ID, or [`ALL_PARTITIONS`].
         partition_id: i64;
@@ -369,7 +321,6 @@ message! {
         binlogs: Vec<Log>;
     }
 
-    /// A log.
     Log {
         /// Number of rows, if known.
         entries_num: i64;
@@ -389,7 +340,6 @@ message! {
     RbacMeta {
         /// Users with password hashes.
         users: Vec<UserInfo>;
-        /// Roles.
         roles: Vec<Named>;
         /// Privileges of roles.
         grants: Vec<Grant>;
@@ -399,27 +349,22 @@ message! {
 
     /// A message with only a name.
     Named {
-        /// The name.
         name: String;
     }
 
-    /// A user.
     UserInfo {
         /// The name.
         user: String;
         /// The password hash.
         password: String;
-        /// The roles.
         roles: Vec<Named>;
     }
 
     /// A privilege of a role.
     Grant {
-        /// The role.
         role: Option<Named>;
         /// The object type.
         object: Option<Named>;
-        /// The object name.
         object_name: String;
         /// The grantor and the privilege.
         grantor: Option<Grantor>;
@@ -431,15 +376,11 @@ message! {
     Grantor {
         /// The user who granted the privilege.
         user: Option<Named>;
-        /// The privilege.
         privilege: Option<Named>;
     }
 
-    /// A privilege group.
     PrivilegeGroup {
-        /// The name.
         group_name: String;
-        /// The privileges.
         privileges: Vec<Named>;
     }
 }

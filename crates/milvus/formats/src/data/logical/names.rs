@@ -11,9 +11,7 @@ pub const DEFAULT_DATABASE: &str = "default";
 /// A collection name with its database.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CollectionName {
-    /// The database.
     pub database: String,
-    /// The name.
     pub name: String,
 }
 

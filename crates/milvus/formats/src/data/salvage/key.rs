@@ -93,7 +93,6 @@ pub struct KeyChecksum {
 }
 
 impl KeyChecksum {
-    /// Adds a key.
     pub fn add(&mut self, key: &PrimaryKey) {
         self.keys += 1;
         self.sum = self.sum.wrapping_add(key.spread());

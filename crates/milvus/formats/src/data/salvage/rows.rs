@@ -5,7 +5,6 @@
 pub struct Rows(Vec<u64>);
 
 impl Rows {
-    /// Adds a row.
     pub fn add(&mut self, place: u64) {
         let word = (place / 64) as usize;
         if word >= self.0.len() {

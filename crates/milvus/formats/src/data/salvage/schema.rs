@@ -82,7 +82,6 @@ pub struct Schema {
     /// The collection ID in the bucket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub collection: Option<i64>,
-    /// The description.
     #[serde(default)]
     pub description: String,
     /// Number of shards of the new collection.
@@ -94,7 +93,6 @@ pub struct Schema {
     /// The partitions with their IDs in the bucket.
     #[serde(default)]
     pub partitions: Vec<Partition>,
-    /// The fields.
     pub fields: Vec<Field>,
     /// The functions that fill fields, such as BM25 for full-text search.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -108,7 +106,6 @@ fn one() -> i32 {
     1
 }
 
-/// A partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Partition {
@@ -118,7 +115,6 @@ pub struct Partition {
     pub name: String,
 }
 
-/// A field.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Field {
@@ -129,22 +125,17 @@ pub struct Field {
     /// Milvus's name of the data type.
     #[serde(rename = "type")]
     pub kind: String,
-    /// The description.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
-    /// Whether this is the primary key.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub primary_key: bool,
     /// Whether Milvus generates the primary key.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub auto_id: bool,
-    /// Whether this is the partition key.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub partition_key: bool,
-    /// Whether this is the clustering key.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub clustering_key: bool,
-    /// Whether this is the dynamic field.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub dynamic: bool,
     /// Whether rows may have no value.

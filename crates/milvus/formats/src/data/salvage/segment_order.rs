@@ -10,7 +10,6 @@ use std::collections::{BTreeSet, BinaryHeap};
 
 use super::SegmentCounts;
 
-/// An order of segments.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentOrder {
     ranks: Vec<Option<u32>>,

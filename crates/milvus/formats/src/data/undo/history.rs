@@ -38,7 +38,6 @@ pub struct Change {
 /// The requests that an earlier undo has taken back.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Undone {
-    /// Their period.
     pub period: RangeInclusive<HybridTs>,
     /// Their times, unless they are all requests of the period.
     pub requests: Option<Arc<BTreeSet<HybridTs>>>,

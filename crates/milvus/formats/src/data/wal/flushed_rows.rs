@@ -21,7 +21,6 @@ pub struct GrowingSegments(BTreeSet<SegmentId>);
 /// What Milvus has stored of such a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FlushedRows {
-    /// The segment.
     pub segment: SegmentId,
     /// Its virtual channel.
     pub shard: String,

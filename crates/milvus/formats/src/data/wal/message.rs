@@ -45,7 +45,6 @@ pub struct LogMessage<'m> {
 /// A transaction of the streaming service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Transaction {
-    /// Its ID.
     pub id: u64,
     /// Milvus gives it up this long after its last message.
     pub keepalive_ms: Option<u64>,

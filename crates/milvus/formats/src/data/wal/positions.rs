@@ -50,7 +50,6 @@ struct Progress {
 /// One shard of a collection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shard {
-    /// The collection.
     pub collection: CollectionId,
     /// Its virtual channel.
     pub channel: String,
@@ -68,7 +67,6 @@ pub struct Shard {
 /// A physical channel in use. IDs are encoded as in Milvus's positions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PhysicalChannel {
-    /// Its name.
     pub name: String,
     /// The ID of its log in Woodpecker.
     pub log_id: Option<u64>,

@@ -13,7 +13,6 @@ use crate::ids::{CollectionId, HybridTs, SegmentPath};
 /// The replayed writes of one collection in one physical channel.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplayedShard {
-    /// The collection.
     pub collection: CollectionId,
     /// Rows that are inserted.
     pub inserts: u64,

@@ -25,7 +25,6 @@ type SegmentKey = (SegmentPath, String, bool);
 /// A complete log, which the caller stores.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewLog {
-    /// Its collection.
     pub collection: CollectionId,
     /// Its path below the folder of a backup.
     pub path: String,

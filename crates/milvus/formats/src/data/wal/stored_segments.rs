@@ -17,7 +17,6 @@ use crate::proto;
 #[derive(Debug, Default)]
 pub struct StoredSegments {
     pub(super) segments: BTreeMap<SegmentPath, proto::SegmentInfo>,
-    /// The rows of the segments that have binlogs.
     pub(super) binlog_rows: BTreeMap<SegmentPath, u64>,
     pub(super) live_partitions: BTreeSet<PartitionId>,
 }

@@ -16,13 +16,10 @@ use crate::metadata::value::SegmentState;
 pub struct CollectionSummary {
     /// The `etcd.rootPath` of its Milvus.
     pub root: String,
-    /// Its database.
     pub database: String,
-    /// Its name.
     pub name: String,
     /// Its ID, in decimal.
     pub id: String,
-    /// Whether it is loaded.
     pub loaded: bool,
     /// Rows in object storage, including deleted ones that are not compacted yet.
     pub rows: i64,
@@ -32,11 +29,8 @@ pub struct CollectionSummary {
     pub bytes: u64,
     /// The fields that its user defined.
     pub fields: Vec<NamedPart>,
-    /// Its partitions.
     pub partitions: Vec<NamedPart>,
-    /// Its indexes.
     pub indexes: Vec<NamedPart>,
-    /// Its aliases.
     pub aliases: Vec<String>,
     /// Its live segments.
     pub segments: Vec<SegmentSummary>,
@@ -45,7 +39,6 @@ pub struct CollectionSummary {
 /// A field, partition or index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct NamedPart {
-    /// Its name.
     pub name: String,
     /// Its type and parameters; for a partition, its rows.
     pub detail: String,
@@ -56,7 +49,6 @@ pub struct NamedPart {
 pub struct SegmentSummary {
     /// Its ID, in decimal.
     pub id: String,
-    /// Its state.
     pub state: SegmentState,
     /// Its rows in object storage.
     pub rows: i64,

@@ -75,12 +75,10 @@ pub struct References {
 /// A referenced object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ObjectRef {
-    /// The name.
     #[serde(skip)]
     pub name: ObjectName,
     /// The path relative to the bucket; for a folder, with a trailing slash.
     pub path: String,
-    /// The class.
     pub class: ObjectClass,
     /// The collection, if known from the metadata.
     pub collection: Option<CollectionId>,

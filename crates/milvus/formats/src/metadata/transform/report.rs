@@ -79,7 +79,6 @@ pub struct LostWindow {
     pub channel: String,
     /// The collection with its database.
     pub collection: String,
-    /// Its ID.
     #[serde(skip)]
     pub collection_id: CollectionId,
     /// Everything up to this time is restored, in milliseconds since the Unix epoch.

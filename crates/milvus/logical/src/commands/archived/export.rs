@@ -56,7 +56,6 @@ impl BackupWriter {
         Ok(Self { name: name.clone(), folder, lock })
     }
 
-    /// The folder of the backup.
     pub fn folder(&self) -> &Bucket {
         &self.folder
     }

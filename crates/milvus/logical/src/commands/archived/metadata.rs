@@ -44,7 +44,6 @@ pub struct StoredMetadata<'k> {
 pub struct ArchivedCollection {
     /// Its metadata.
     pub backup: CollectionBackup,
-    /// Its database.
     pub database: DatabaseBackup,
     /// How it was loaded.
     pub load: LoadSettings,
@@ -289,7 +288,6 @@ impl Parts {
 }
 
 impl ArchivedCollection {
-    /// Its name.
     pub fn name(&self) -> CollectionName {
         CollectionName::new(&self.backup.db_name, &self.backup.collection_name)
     }

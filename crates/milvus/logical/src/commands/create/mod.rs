@@ -93,7 +93,6 @@ pub struct Options {
 /// The planned backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupPlan {
-    /// Name of the backup.
     pub name: BackupName,
     /// Collections, with Milvus's row counts.
     pub collections: Vec<(CollectionName, Option<u64>)>,
@@ -102,7 +101,6 @@ pub struct BackupPlan {
 /// Result of a backup.
 #[derive(Debug, Clone)]
 pub struct Created {
-    /// Name of the backup.
     pub name: BackupName,
     /// Metadata of the backup.
     pub info: BackupInfo,
@@ -118,7 +116,6 @@ pub struct Created {
 
 /// State shared by all collections of a run.
 struct Run<'r> {
-    /// Name of the backup.
     name: &'r BackupName,
     milvus: &'r Milvus,
     rest: Rest,

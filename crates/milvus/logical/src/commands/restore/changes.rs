@@ -49,7 +49,6 @@ pub struct Without {
 pub struct Single {
     /// Number of shards.
     pub shards: Option<i32>,
-    /// Description.
     pub description: Option<String>,
 }
 

@@ -78,7 +78,6 @@ pub(crate) const TEMPORARY: &str = "restore-temp-";
 pub struct Restored {
     /// Restored collections, with their number of rows.
     pub done: Vec<(CollectionName, u64)>,
-    /// Failed collections.
     pub failed: Vec<(CollectionName, Error)>,
     /// Whether Milvus has exported the collections, so that it restores their indexes too.
     pub is_export: bool,

@@ -52,7 +52,6 @@ impl Options {
 /// Action for a collection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
-    /// Create it.
     Create,
     /// Restore it beside the existing collection, and drop that one once the new one is verified.
     DropAndCreate,
@@ -69,9 +68,7 @@ pub enum Action {
 pub struct Item {
     /// Name in the backup.
     pub source: CollectionName,
-    /// Name in the target.
     pub target: CollectionName,
-    /// Action.
     pub action: Action,
     /// Metadata, with changes applied.
     pub collection: CollectionBackup,

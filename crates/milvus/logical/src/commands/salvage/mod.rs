@@ -68,10 +68,8 @@ pub struct FoundCollection {
     counted: Vec<Counted>,
 }
 
-/// A segment.
 #[derive(Debug, Clone)]
 pub struct FoundSegment {
-    /// Path of the segment.
     pub path: SegmentPath,
     /// Number of rows, including deleted ones.
     pub rows: u64,
@@ -95,7 +93,6 @@ pub struct FoundSegment {
     pub len: u64,
     /// Whether an index was built for it.
     pub indexed: bool,
-    /// Verdict.
     pub verdict: Verdict,
     pub(crate) logs: Logs,
 }

@@ -39,7 +39,6 @@ const BY_KEY: &str = "_default_";
 pub struct Wanted {
     /// Collection id in the bucket.
     pub collection: i64,
-    /// Schema.
     pub schema: Schema,
     /// Name of the new collection.
     pub name: CollectionName,

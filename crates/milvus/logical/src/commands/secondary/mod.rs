@@ -86,7 +86,6 @@ pub struct StandbyPlan {
 /// A planned collection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Planned {
-    /// Name.
     pub name: CollectionName,
     /// Id, the same in source and target.
     pub id: i64,

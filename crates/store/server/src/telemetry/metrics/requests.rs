@@ -10,7 +10,6 @@ use crate::telemetry::metrics::register::CONSTANT;
 
 /// The `type` label of `etcd_server_request_duration_seconds`, in etcd's words.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum RequestKind {
     Range,
     ReadonlyTxn,

@@ -16,7 +16,6 @@ const KINDS: [(i32, &str); 2] = [(BM25, "BM25"), (2, "TextEmbedding")];
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Function {
-    /// The name.
     pub name: String,
     /// Milvus's name of its type, or its number.
     #[serde(rename = "type")]
