@@ -18,7 +18,7 @@ pub(crate) fn parse<T: Parser>(program: &str, args: Vec<OsString>) -> Exit<T> {
     parse_as(T::command(), program, args)
 }
 
-/// The same with a command whose help was changed.
+/// Like `parse`, but with a command whose help was changed.
 pub(crate) fn parse_as<T: Parser>(mut command: Command, program: &str, args: Vec<OsString>) -> Exit<T> {
     let line = std::iter::once(program.into()).chain(args);
     let read = command.try_get_matches_from_mut(line).and_then(|matches| {

@@ -25,7 +25,7 @@ pub(crate) fn find() -> Option<&'static PathBuf> {
     FOUND.get_or_init(|| locate().inspect(|path| eprintln!("Using the configuration {}", path.display()))).as_ref()
 }
 
-/// The same without a message.
+/// Like `find`, but without a message.
 pub(crate) fn locate() -> Option<PathBuf> {
     let of_init =
         || [HOST_CONFIG, eyrie_deployment::AGENT_CONFIG].map(PathBuf::from).into_iter().find(|path| path.exists());

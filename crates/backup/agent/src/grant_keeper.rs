@@ -23,7 +23,7 @@ use crate::{Monitor, Severity};
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Watched {
     endangered: Vec<EndangeredGrants>,
-    /// Those that Milvus has deleted, and that were not given again yet.
+    /// The grants that Milvus has deleted, and that were not given again yet.
     swept: Vec<EndangeredGrants>,
     /// When all of them were last seen.
     seen_ms: UnixMillis,

@@ -71,17 +71,17 @@ impl Job {
         self.into()
     }
 
-    /// Whether it can be stopped while it runs. Retention must complete the deletions that it has recorded.
+    /// Whether the job can be stopped while it runs. Retention must complete the deletions that it has recorded.
     pub fn can_be_cancelled(self) -> bool {
         self != Self::Expire
     }
 
-    /// Whether its failure is an alarm. That needs a way to end: the next scheduled run, or a drill by hand.
+    /// Whether the job's failure is an alarm. That needs a way to end: the next scheduled run, or a drill by hand.
     pub(crate) fn raises_alarm(self, is_scheduled: bool) -> bool {
         is_scheduled || self == Self::Drill
     }
 
-    /// Its schedule.
+    /// The job's schedule.
     pub fn when(self, section: &AgentSection) -> &When {
         match self {
             Self::Full => &section.full,

@@ -65,7 +65,8 @@ pub(crate) const RECOVERY_CLOCK_WAIT: Duration = Duration::from_secs(5);
 pub(crate) const RECOVERY_SILENCE_LIMIT: Duration = Duration::from_secs(3);
 /// Time for which a backlog of objects must have been falling before the time left is estimated.
 pub(crate) const ESTIMATE_AFTER_MS: u64 = 10_000;
-/// That estimate follows the last one to two such periods: the sizes of objects change in the course of a copy.
+/// The estimate of the time left follows the last one to two periods of this length: the sizes of objects change in the
+/// course of a copy.
 pub(crate) const ESTIMATE_WINDOW_MS: u64 = 600_000;
 /// Interval between the lines of a long copy in the agent's log.
 pub(crate) const COPY_LOGGED_EVERY_MS: u64 = 60_000;

@@ -110,7 +110,7 @@ impl Monitor {
         self.wake.notify_one();
     }
 
-    /// The same after a writer has begun.
+    /// Like `refresh`, but after a writer has begun.
     pub(crate) fn refresh_for_new_writer(&self) {
         self.has_new_writer.store(true, Ordering::Relaxed);
         self.refresh();

@@ -70,7 +70,7 @@ pub(crate) fn start(config: &Config, status: &Arc<Status>, reporter: &Reporter, 
 struct ReplicaKeeper {
     config: Config,
     section: ReplicaSection,
-    /// Its place in the configuration and in the status.
+    /// The replica's place in the configuration and in the status.
     position: usize,
     status: Arc<Status>,
     reporter: Reporter,

@@ -12,7 +12,7 @@ pub struct RevisionChanges {
     pub revision: Revision,
     /// When the backup received the revision; never earlier than the change itself.
     pub received_at: UnixMillis,
-    /// Its changes; at least one.
+    /// The revision's changes; at least one.
     pub events: Vec<Event>,
 }
 
@@ -22,7 +22,7 @@ pub enum Event {
     /// A key was written.
     Put {
         key: Bytes,
-        /// Its value; may be empty.
+        /// The key's value; may be empty.
         value: Bytes,
         /// Revision that created the key.
         create_revision: Revision,

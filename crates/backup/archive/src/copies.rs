@@ -22,13 +22,13 @@ pub(crate) struct OtherCopies {
 pub struct OtherCopy {
     /// Reads it with the same private keys.
     pub archive: Archive,
-    /// Its catalog.
+    /// The copy's catalog.
     pub reading: Reading,
     lookup: Lookup,
 }
 
 impl Archive {
-    /// Its other copies that can be read. It warns of the others.
+    /// The archive's other copies that can be read. It warns of the others.
     pub async fn other_copies(&self) -> &[OtherCopy] {
         let open_all = async || {
             let mut opened = Vec::new();
@@ -65,7 +65,7 @@ impl OtherCopy {
         Ok(Self { lookup: archive.open_lookup(&reading.catalog), archive, reading })
     }
 
-    /// Its intact file with the bytes of a snapshot, a segment or a file of a row log.
+    /// The copy's intact file with the bytes of a snapshot, a segment or a file of a row log.
     pub(crate) async fn find_file(&self, wanted: &Stored) -> Option<Stored> {
         // a file that its catalog no longer names may still exist
         let file = self.reading.catalog.metadata_files().find(|file| file.hash == wanted.hash).unwrap_or(wanted);

@@ -20,9 +20,9 @@ use crate::{HeldFiles, Result, damage};
 /// The archived files whose size or end is in doubt.
 #[derive(Debug, Clone, Default)]
 pub struct SuspectFiles {
-    /// They may be cut off. Earlier releases have also recorded intact files in this way.
+    /// The files may be cut off. Earlier releases have also recorded intact files in this way.
     cut: BTreeSet<String>,
-    /// Whether those are more than the records name.
+    /// Whether more files are in doubt than the records name.
     has_unnamed: bool,
     /// Names that Milvus writes again, and of which the archive lacks a content.
     outdated: BTreeSet<String>,

@@ -21,7 +21,7 @@ use crate::unguarded::index::Lookup;
 pub struct Detour {
     /// The archive, with the files of other copies in the place of damaged ones.
     pub archive: Archive,
-    /// Its catalog, which calls those files damaged that nothing replaces.
+    /// The archive's catalog, which calls those files damaged that nothing replaces.
     pub catalog: Catalog,
     /// A sentence for each damaged file that was met.
     pub findings: Vec<String>,

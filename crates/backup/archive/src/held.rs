@@ -137,7 +137,7 @@ impl ChosenPoint {
         revision_of(&self.point)
     }
 
-    /// The same point for a caller that checks by itself which objects are missing.
+    /// This point for a caller that checks by itself which objects are missing.
     #[must_use]
     pub fn without_lack(mut self) -> Self {
         self.point.lacks = None;
@@ -167,7 +167,7 @@ impl HeldPoint {
         &self.files
     }
 
-    /// The same point, which adds the bytes that it reads to `meter`.
+    /// This point, which adds the bytes that it reads to `meter`.
     #[must_use]
     pub fn with_meter(&self, meter: Arc<AtomicU64>) -> Self {
         Self { files: self.files.in_other(self.files.bucket.with_meter(meter)), point: self.point.clone() }
@@ -182,7 +182,7 @@ impl HeldFiles {
         Ok(key_space::change_log_segment(bucket, record, &self.identities).await?.0)
     }
 
-    /// The same files, with the first of these in memory as far as they are small and intact. It never fails.
+    /// These files, with the first of these in memory as far as they are small and intact. It never fails.
     pub async fn prefetch(&self, files: Vec<Stored>) -> Self {
         self.in_other(prefetch::prefetch(self.bucket_for_files(&files).await, files).await)
     }
@@ -198,7 +198,7 @@ impl HeldFiles {
         Ok(self.hold_during(entry, download::object_stream(stored, entry, &self.identities).await?))
     }
 
-    /// The same for a caller that verifies it.
+    /// Like `stream_object`, for a caller that verifies it.
     pub async fn stream_unverified_object(&self, entry: &Entry) -> Result<BoxStream<'static, Result<Bytes>>> {
         let stored = download::open_stored(self.bucket_for(Read::Object(entry)).await, &entry.stored).await?;
         Ok(self.hold_during(entry, download::decoded(stored, entry, &self.identities).await?))
@@ -270,7 +270,7 @@ impl HeldFiles {
         &self.bucket
     }
 
-    /// The same for several files.
+    /// Like `bucket_for`, for several files.
     pub(crate) async fn bucket_for_files(&self, files: &[Stored]) -> &Bucket {
         for file in files {
             self.bucket_for(Read::File(&file.path)).await;
@@ -278,14 +278,14 @@ impl HeldFiles {
         &self.bucket
     }
 
-    /// The same point in another copy of the archive, which has its own catalog and pin.
+    /// This point in another copy of the archive, which has its own catalog and pin.
     pub(crate) fn in_copy(&self, copy: &Archive) -> Self {
         let mut archive = copy.clone();
         archive.identities = self.identities.clone();
         Self { archive, hold: self.hold.clone() }
     }
 
-    /// The same point through another handle of the archive's bucket.
+    /// This point through another handle of the archive's bucket.
     pub(crate) fn in_other(&self, bucket: Bucket) -> Self {
         let mut files = self.clone();
         files.archive.bucket = bucket;

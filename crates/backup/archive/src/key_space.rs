@@ -41,7 +41,7 @@ pub struct Snapshot {
 }
 
 impl HeldPoint {
-    /// Its live keys.
+    /// The point's live keys.
     ///
     /// # Errors
     /// A snapshot or a segment is damaged or can't be decrypted, or the bucket or a temporary file failed.
@@ -50,7 +50,7 @@ impl HeldPoint {
         Ok(self.read_keys().await?.0)
     }
 
-    /// The same without the steps of those unfinished changes of Milvus that are wanted, and with a warning for each.
+    /// Like `keys`, but without the steps of those unfinished changes of Milvus that are wanted, and with a warning for each.
     ///
     /// # Errors
     /// A file of the point is missing or damaged, no private key matches, or the bucket failed.
@@ -210,7 +210,7 @@ impl HeldFiles {
         Ok(Snapshot { file, name: taken.stored.path.clone() })
     }
 
-    /// The same in the folder `scratch`, without a check of the database in the file.
+    /// Like `read_snapshot`, but in the folder `scratch`, without a check of the database in the file.
     ///
     /// # Errors
     /// As [`HeldFiles::read_snapshot`].

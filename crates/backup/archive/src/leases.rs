@@ -40,7 +40,7 @@ static LEASING: Mutex<Option<Leasing>> = Mutex::new(None);
 pub enum Leasing {
     /// None: a [view](Archive::for_view) writes its lease first, too.
     Strict,
-    /// Those of a [view](Archive::for_view), for some seconds.
+    /// The leases of a [view](Archive::for_view), for some seconds.
     LateForViews,
     /// All before the execution of a plan: the process only shows a plan, or works under the lease of a recovery.
     OnlyForExecutions,
@@ -101,8 +101,8 @@ struct Written {
 }
 
 impl Archive {
-    /// The same archive for a short look at points, with leases of its own. Where the program [allows](Leasing) that, it
-    /// writes them only if it is still in use after some seconds, so that a page or a poll costs no write.
+    /// This archive for a short look at points, with leases of its own. Where the program [allows](Leasing) that, it writes
+    /// them only if it is still in use after some seconds, so that a page or a poll costs no write.
     #[must_use]
     pub fn for_view(&self) -> Self {
         let mut view = self.clone();
@@ -279,7 +279,7 @@ impl Drop for Written {
 }
 
 impl LeaseTime {
-    /// That of a configuration's archive in this process.
+    /// The lease time of a configuration's archive in this process.
     pub(crate) fn choose(config: &Config) -> Self {
         match Leasing::of_process() {
             Leasing::OnlyForExecutions => Self::AtExecution,

@@ -34,7 +34,8 @@ pub(crate) const PREFETCHED_FILE_LEN_MAX: u64 = 1 << 20;
 pub(crate) const PREFETCHED_LEN_MAX: u64 = 32 << 20;
 /// Bytes of the row log that wait in the temporary folder. Further files are downloaded for each reading.
 pub(crate) const ROWS_CACHE_LEN_MAX: u64 = 4 << 30;
-/// They take at most a quarter of its free space, since the command needs the rest for what it makes of them.
+/// The cached files of the row log take at most a quarter of the folder's free space, since the command needs the rest for
+/// what it makes of them.
 pub(crate) const ROWS_CACHE_SPACE_DIVISOR: u64 = 4;
 /// Largest file of the row log whose download counts as a small read.
 pub(crate) const ROWS_SMALL_FILE_LEN_MAX: u64 = 64 << 10;
@@ -125,7 +126,7 @@ pub(crate) const PACK_CONTENTS_LEN_MAX: usize = 32 << 20;
 /// Attempts at a listing of the catalog that breaks off.
 pub(crate) const LISTING_ATTEMPTS: u32 = 4;
 
-/// It is only begun again within this time, so that an unreachable store is not waited for several times.
+/// A listing is only begun again within this time, so that an unreachable store is not waited for several times.
 pub(crate) const LISTING_RETRIED_WITHIN: Duration = Duration::from_secs(1);
 
 /// A reader whose pin is further behind than this many records follows the checkpoints back to it.

@@ -28,7 +28,7 @@ pub enum StoreKind {
 /// A store on the machine of the backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocalStore {
-    /// Its program.
+    /// The store's program.
     pub kind: StoreKind,
     /// The absolute path of its data directory.
     pub data_dir: PathBuf,

@@ -21,9 +21,9 @@ use crate::{Error, Result};
 
 /// An object to read from the archive.
 pub struct StoredObject {
-    /// Its entry in the index.
+    /// The object's entry in the index.
     pub entry: Entry,
-    /// Its bytes in its pack, and what is read together with them.
+    /// The object's bytes in its pack, and what is read together with them.
     shared: Option<(Range<u64>, Arc<SharedRead>)>,
 }
 

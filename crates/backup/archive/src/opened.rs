@@ -44,9 +44,9 @@ pub struct Archive {
     takes_over: bool,
     /// Gets its warnings, except those about the pin.
     reporter: Option<Reporter>,
-    /// Whether its owner reports a contradiction of the pin. Only upkeep can ask for that.
+    /// Whether the archive's owner reports a contradiction of the pin. Only upkeep can ask for that.
     is_silent: bool,
-    /// Whether it is a replica, by the last reading that was compared with the pin.
+    /// Whether the archive is a replica, by the last reading that was compared with the pin.
     pub(crate) reviewed: Arc<Mutex<Option<bool>>>,
     /// Where an intact copy of a damaged file may be.
     pub(crate) copies: Arc<OtherCopies>,
@@ -139,7 +139,7 @@ impl Archive {
         Self { copies: Arc::new(OtherCopies { configs: copies, ..OtherCopies::default() }), is_silent: false, ..self }
     }
 
-    /// The same archive for a test of it: damage is an error, even if other files have the same data.
+    /// This archive for a test of it: damage is an error, even if other files have the same data.
     pub fn as_it_is(&self) -> Self {
         Self { copies: Arc::default(), avoids_damage: false, row_cache: RowCache::default(), ..self.clone() }
     }
@@ -195,7 +195,8 @@ impl Archive {
         Ok(self.review(catalog::read(&self.bucket, self.pinned()).await?))
     }
 
-    /// The same with a bounded number of requests. Ranges and verdicts are exact, but old files may be left out.
+    /// Like `read_catalog`, but with a bounded number of requests. Ranges and verdicts are exact, but old files may be left
+    /// out.
     ///
     /// # Errors
     /// As [`Archive::read_catalog`].
@@ -265,7 +266,7 @@ impl Archive {
         }
     }
 
-    /// Whether it is a replica, by any reading that it has.
+    /// Whether the archive is a replica, by any reading that it has.
     pub(crate) async fn is_replica(&self) -> Result<bool> {
         let known = *lock(&self.reviewed);
         match known {
@@ -294,7 +295,7 @@ pub fn differs_from_pin(damage: &Damage) -> bool {
     matches!(damage, Damage::RolledBack { .. } | Damage::Rewritten { .. })
 }
 
-/// Its address.
+/// The archive's address.
 impl fmt::Display for Archive {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(&self.bucket, f)

@@ -16,7 +16,7 @@ impl Archive {
         self.bucket.parallel()
     }
 
-    /// The same for small files.
+    /// Like `parallel`, for small files.
     pub fn parallel_small_reads(&self) -> usize {
         self.bucket.parallel_small_reads()
     }

@@ -23,7 +23,7 @@ pub struct PinFile {
     address: String,
 }
 
-/// Its content, in JSON.
+/// The pin file's content, in JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Pinned {
     archive: ArchiveId,

@@ -11,7 +11,7 @@ use crate::Result;
 pub struct RequestedPoint {
     /// What the user has said about it.
     pub when: When,
-    /// Its timeline; `None`: the current one, or for a time the one that was current then.
+    /// The point's timeline; `None`: the current one, or for a time the one that was current then.
     pub timeline: Option<TimelineId>,
 }
 
@@ -70,7 +70,7 @@ impl RequestedPoint {
         }
     }
 
-    /// Whether it means the same whenever and wherever it is asked for.
+    /// Whether the point means the same whenever and wherever it is asked for.
     pub fn is_fixed(self) -> bool {
         matches!(self.when, When::Named(at) if at != PointInTime::Latest)
     }

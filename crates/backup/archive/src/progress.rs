@@ -30,9 +30,9 @@ pub enum Event {
     /// A full snapshot was recorded.
     FullTaken {
         revision: Revision,
-        /// Its live keys.
+        /// The snapshot's live keys.
         keys: u64,
-        /// Its stored size in bytes.
+        /// The snapshot's stored size in bytes.
         stored_len: u64,
         /// Members with the same hash.
         members: usize,
@@ -44,9 +44,9 @@ pub enum Event {
         events: u64,
         /// Age of its first change when it was durable, in milliseconds.
         lag_ms: u64,
-        /// Its stored size in bytes.
+        /// The segment's stored size in bytes.
         stored_len: u64,
-        /// Its revisions, if no Milvus appears in them.
+        /// The segment's revisions, if no Milvus appears in them.
         without_milvus: Option<WithoutMilvus>,
     },
     /// The archive has everything up to this revision, the source's latest.
@@ -124,7 +124,7 @@ pub enum Event {
 pub struct Count {
     /// Objects copied in this run.
     pub objects: u64,
-    /// Their bytes at the source.
+    /// The bytes of the copied objects at the source.
     pub bytes: u64,
     /// Objects waiting or being copied.
     pub open: u64,

@@ -15,11 +15,11 @@ use crate::{Error, ErrorKind, Result};
 /// What a new configuration must know of the archive that it continues.
 #[derive(Debug)]
 pub struct ArchiveUse {
-    /// Whether it has a full snapshot.
+    /// Whether the archive has a full snapshot.
     pub has_backups: bool,
     /// Whether an agent or a `tail` writes it.
     pub is_being_written: bool,
-    /// Its public keys.
+    /// The archive's public keys.
     pub recipients: Vec<String>,
 }
 

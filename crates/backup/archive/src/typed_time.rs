@@ -17,7 +17,7 @@ pub(crate) struct TypedTime {
     pub first: UnixMillis,
     /// The last of them. A minute or a day that has begun ends with the present second.
     pub last: UnixMillis,
-    /// Whether they depend on the clock or the time zone of this process.
+    /// Whether the times depend on the clock or the time zone of this process.
     pub is_relative: bool,
 }
 

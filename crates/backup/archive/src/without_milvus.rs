@@ -29,7 +29,7 @@ impl WithoutMilvus {
         Self { first: earlier.unwrap_or(self).first, ..self }
     }
 
-    /// Whether they include all revisions of a segment.
+    /// Whether the revisions include all revisions of a segment.
     pub fn contains(self, timeline: TimelineId, segment: &Segment) -> bool {
         self.timeline == timeline && self.first <= segment.first && segment.last <= self.last
     }

@@ -10,7 +10,7 @@ pub fn duration(millis: u64) -> String {
     in_largest_unit(millis, u64::div_ceil)
 }
 
-/// The same, rounded down, for a period that is promised.
+/// Like `duration`, rounded down, for a period that is promised.
 pub fn duration_at_least(millis: u64) -> String {
     in_largest_unit(millis, |millis, unit_ms| millis / unit_ms)
 }

@@ -14,7 +14,7 @@ const LEN_MAX: u64 = 1 << 30;
 /// The distance between two kept states of the hash: this part of their position, but at least so many bytes.
 const STEP_DIVISOR: u64 = 4096;
 const STEP_MIN: u64 = 256;
-/// The same for BLAKE3, which is faster, and whose state has 2 kB.
+/// Like `STEP_DIVISOR`, for BLAKE3, which is faster, and whose state has 2 kB.
 const BLAKE3_STEP_DIVISOR: u64 = 512;
 const BLAKE3_STEP_MIN: u64 = 64 << 10;
 

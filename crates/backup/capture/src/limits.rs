@@ -124,7 +124,7 @@ pub(crate) const TAIL_WAITING_MAX: usize = 64 << 20;
 pub(crate) const RECONCILE_EVERY: Duration = Duration::from_secs(15 * 60);
 /// Shortest interval at which the objects are tried again that the newest revision lacks.
 pub(crate) const RECHECK_EVERY_MIN: Duration = Duration::from_secs(5);
-/// That interval for each of many missing objects: they cost two requests a second.
+/// The interval at which objects are tried again, for each of many missing objects: they cost two requests a second.
 pub(crate) const RECHECK_PER_OBJECT: Duration = Duration::from_millis(500);
 /// Up to this many missing objects, each revision is checked for whether it still needs them; with more, one a second.
 pub(crate) const ABSENCES_CHECKED_ALWAYS: usize = 64;
@@ -171,7 +171,7 @@ pub(crate) const FLUSH_FAILING_MAX_MS: u64 = 15_000;
 /// A flush that has not moved the checkpoint in this time raises an alarm. It usually takes 3 s, with batched
 /// checkpoints (since 2.4) up to 10 s more.
 pub(crate) const FLUSH_STALLED_AFTER_MS: u64 = 30_000;
-/// Such a flush is repeated no sooner: each one seals segments, but a restarted data node has forgotten the first.
+/// A stalled flush is repeated no sooner: each one seals segments, but a restarted data node has forgotten the first.
 pub(crate) const FLUSH_REPEAT_AFTER_MS: u64 = 60_000;
 /// Longest interval at which a collection is inspected, so that a wrong address or login shows before a flush is due.
 pub(crate) const INSPECT_EVERY_MAX_MS: u64 = 60_000;
@@ -186,18 +186,21 @@ pub(crate) const FLUSH_ONCE_SILENCE_MAX_MS: u64 = 180_000;
 
 /// Shortest pause between two listings of all of Milvus's objects, which are needed while its keys are not understood.
 pub(crate) const FULL_LISTING_PAUSE_MIN: Duration = Duration::from_secs(2);
-/// That pause is also this many times as long as the last listing, so that a large bucket is not listed all the time.
+/// The pause between two full listings is also this many times as long as the last listing, so that a large bucket is not
+/// listed all the time.
 pub(crate) const FULL_LISTING_PAUSE_FACTOR: u32 = 4;
 /// Pause between two readings of Milvus's queue: Milvus writes a time tick as often.
 pub(crate) const ROWS_READ_EVERY: Duration = Duration::from_millis(200);
-/// The same for a Woodpecker service, where each channel takes a request to etcd and several to its servers.
+/// Like `ROWS_READ_EVERY`, for a Woodpecker service, where each channel takes a request to etcd and several to its servers.
 pub(crate) const ROWS_SERVICE_READ_EVERY: Duration = Duration::from_secs(1);
-/// The same for a Woodpecker in the bucket, where requests cost money, while all channels have messages.
+/// Like `ROWS_SERVICE_READ_EVERY`, for a Woodpecker in the bucket, where requests cost money, while all channels have
+/// messages.
 pub(crate) const ROWS_BUCKET_READ_EVERY: Duration = Duration::from_millis(1250);
-/// The same while no channel has messages. Each takes one request in a round, and a second in every third round. It must
-/// stay below one request a second, and the next write must be archived within 3 s.
+/// Like `ROWS_BUCKET_READ_EVERY`, but while no channel has messages. Each takes one request in a round, and a second in every
+/// third round. It must stay below one request a second, and the next write must be archived within 3 s.
 pub(crate) const ROWS_BUCKET_IDLE_READ_EVERY: Duration = Duration::from_millis(1500);
-/// The same while only some channels have messages. The others take two requests in each round.
+/// Like `ROWS_BUCKET_IDLE_READ_EVERY`, but while only some channels have messages. The others take two requests in each
+/// round.
 pub(crate) const ROWS_BUCKET_MIXED_READ_EVERY: Duration = Duration::from_millis(2100);
 /// How long a round of Woodpecker waits for the change log to reach its revision. Otherwise it counts a round later.
 pub(crate) const ROWS_CHANGES_WAIT: Duration = Duration::from_millis(200);
@@ -225,7 +228,7 @@ pub(crate) const ROWS_MERGE_EVERY: Duration = Duration::from_secs(10);
 pub(crate) const ROWS_SEARCH_PAUSE_FACTOR: u32 = 4;
 /// The least pause between two searches for evidence that Milvus has unflushed writes. An operator waits for the result.
 pub(crate) const WRITE_CHECK_EVERY: Duration = Duration::from_secs(1);
-/// The same once the evidence seems to be gone.
+/// Like `WRITE_CHECK_EVERY`, but once the evidence seems to be gone.
 pub(crate) const WRITE_CHECK_UNKNOWN_EVERY: Duration = Duration::from_secs(30);
 
 /// Largest object that goes into a pack. For larger ones, the transfer takes longer than the request.

@@ -16,7 +16,7 @@ pub enum DefaultRestore {
     /// The last point in time before the store lost all collections.
     BeforeLoss {
         loss: SourceLoss,
-        /// Whether that point has all its objects.
+        /// Whether the last point before the loss has all its objects.
         is_complete: bool,
     },
     /// The user must choose.
@@ -34,7 +34,7 @@ pub enum Refusal {
     FewCollections {
         /// The newest complete revision.
         complete: Revision,
-        /// Its number of collections.
+        /// The store's number of collections.
         has: u64,
         /// The number at the newest revision.
         newest_has: u64,
@@ -60,7 +60,7 @@ impl Catalog {
         self.choose_default(request, loss.as_ref(), self.newest_restorable(line))
     }
 
-    /// The same, given the loss that counts, and the timeline's newest complete revision.
+    /// Like `default_restore`, given the loss that counts, and the timeline's newest complete revision.
     pub(crate) fn choose_default(
         &self,
         request: DefaultRequest<'_>,

@@ -28,7 +28,7 @@ pub struct KeyPeriod {
     pub sealed_to: Vec<String>,
     /// Number of objects in the archive at that record.
     pub objects: u64,
-    /// Their size at the source in bytes.
+    /// The size of the objects at the source in bytes.
     pub bytes: u64,
     /// Whether this is one of several keys that a rebuild of the catalog was given. Such periods come first. Any file up
     /// to the next change of recipients may need each of them.
@@ -47,7 +47,7 @@ pub struct KeysNeeded {
     pub clear_files: u64,
     /// Objects that are not encrypted.
     pub clear_objects: u64,
-    /// Their size in bytes.
+    /// The size of the unencrypted objects in bytes.
     pub clear_object_bytes: u64,
     /// Whether the object index was consulted, or need not be. Otherwise the fields above are upper bounds.
     pub is_exact: bool,

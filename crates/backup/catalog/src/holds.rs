@@ -24,7 +24,7 @@ pub struct Label([u8; LABEL_BYTES_MAX]);
 /// See [`RecordBody::Held`](crate::RecordBody::Held).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Held {
-    /// Its name.
+    /// The hold's name.
     pub label: Label,
     pub timeline: TimelineId,
     pub revision: Revision,

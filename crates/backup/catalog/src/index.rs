@@ -35,9 +35,9 @@ use crate::{Error, ErrorKind, FileHash, HashKind};
 /// A mirrored object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// Its path at the source.
+    /// The object's path at the source.
     pub source: SourcePath,
-    /// Its size at the source in bytes.
+    /// The object's size at the source in bytes.
     pub len: u64,
     /// Hash of its content at the source.
     #[serde(flatten)]

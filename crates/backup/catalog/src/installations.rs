@@ -12,7 +12,7 @@ use crate::catalog::Timeline;
 /// A Milvus instance and the extent of its backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Installation {
-    /// Its `etcd.rootPath`.
+    /// The installation's `etcd.rootPath`.
     pub root: String,
     /// What the archive contains of it.
     pub archived: Archived,
@@ -22,7 +22,7 @@ pub struct Installation {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, strum::Display)]
 #[serde(rename_all = "snake_case")]
 pub enum Archived {
-    /// Its keys and the objects that they reference.
+    /// The installation's keys and the objects that they reference.
     #[strum(to_string = "keys and objects")]
     KeysAndObjects,
     #[strum(to_string = "keys only")]

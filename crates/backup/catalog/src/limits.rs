@@ -121,7 +121,7 @@ pub const SUMMARIES_MAX: usize = 8;
 /// records one every four seconds.
 pub const OUTAGE_MS: u64 = 6000;
 
-/// The same after another writer has taken over: about the precision of a change's time.
+/// Like `OUTAGE_MS`, but after another writer has taken over: about the precision of a change's time.
 pub const OUTAGE_AFTER_RESTART_MS: u64 = 1000;
 
 /// A decrease of the number of keys by this factor counts as data loss.

@@ -37,7 +37,7 @@ pub struct SourceLoss {
 pub struct EarlierDrops {
     /// The revision before them.
     pub revision: Revision,
-    /// Its number of collections.
+    /// The store's number of collections.
     pub collections: u64,
 }
 
@@ -47,7 +47,7 @@ pub struct EarlierDrops {
 pub enum LossCause {
     /// Milvus has dropped the collections, as a client asked.
     Dropped,
-    /// Their keys were deleted in the running store.
+    /// The collections' keys were deleted in the running store.
     KeysDeleted,
     /// The store came back without them, which began a new timeline.
     StoreEmptied,
@@ -61,9 +61,9 @@ pub enum LossCause {
 pub enum LostData {
     /// More than half of the collections.
     Collections {
-        /// Their number before the loss.
+        /// The number of collections before the loss.
         had: u64,
-        /// Their number now.
+        /// The number of collections now.
         has: u64,
     },
     /// The collections are other ones than before: the source began again empty.
@@ -72,7 +72,7 @@ pub enum LostData {
     Milvus,
     /// Nearly all keys.
     Keys {
-        /// Their number in the last full snapshot before the loss.
+        /// The number of keys in the last full snapshot before the loss.
         had: u64,
     },
 }

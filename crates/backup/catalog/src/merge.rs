@@ -79,7 +79,7 @@ impl Piece {
         Totals { objects: self.objects, bytes: self.bytes, stored_bytes: self.stored_bytes }
     }
 
-    /// Its approximate size in bytes, with its parts.
+    /// The index file's approximate size in bytes, with its parts.
     fn weight(&self) -> u64 {
         let has_parts = names::index_parts_folder(&self.stored.path).is_some();
         self.stored.len.saturating_mul(if has_parts { PART_BYTES_PER_LIST_BYTE } else { 1 })

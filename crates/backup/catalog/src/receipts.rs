@@ -34,7 +34,7 @@ pub struct Receipt {
 /// An object that a shard has copied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardCopy {
-    /// Its future entry in the index, without age and uses.
+    /// The copy's future entry in the index, without age and uses.
     pub entry: Entry,
     /// The object in Milvus's bucket, before it was read.
     pub listed: ListedFile,
@@ -60,7 +60,7 @@ pub struct ReceiptName {
 }
 
 impl Receipt {
-    /// Its file, before compression.
+    /// The receipt's file, before compression.
     pub fn encode(&self) -> Vec<u8> {
         let is_readable = |copy: &ShardCopy| allows_hash_kind(FIRST_RECEIPT_FORMAT, copy.entry.hash.kind());
         let format = if self.copies.iter().all(is_readable) { FIRST_RECEIPT_FORMAT } else { BLAKE3_FORMAT };
@@ -81,7 +81,7 @@ impl Receipt {
         format!("{PREFIX}{number}-of-{count}-{}-{nonce}{SUFFIX}", digest_of(&self.sealed_to))
     }
 
-    /// Whether its copies are encrypted to exactly these recipients.
+    /// Whether the receipt's copies are encrypted to exactly these recipients.
     pub fn is_sealed_to(&self, recipients: &[String]) -> bool {
         digest_of(&self.sealed_to) == digest_of(recipients)
     }
@@ -100,7 +100,7 @@ impl ReceiptName {
         self.recipients != CLEAR
     }
 
-    /// Whether it has used exactly these recipients.
+    /// Whether the shard has used exactly these recipients.
     pub fn is_sealed_to(&self, recipients: &[String]) -> bool {
         self.recipients == digest_of(recipients)
     }
@@ -117,7 +117,7 @@ impl ShardCopy {
         self.listed == *object && object.len == self.entry.len && object.shows_writes()
     }
 
-    /// Whether its `file` is long enough, and was not written after the receipt, by the same clock.
+    /// Whether the copy's `file` is long enough, and was not written after the receipt, by the same clock.
     pub fn is_stored(&self, file: &ListedFile, receipt_ns: Option<u64>) -> bool {
         let stored = &self.entry.stored;
         let has_len = match names::packed_at(&stored.path) {

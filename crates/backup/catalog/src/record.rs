@@ -110,7 +110,7 @@ pub enum RecordBody {
     Copied(Copied),
     /// Retention keeps a point in time under a label.
     Held(Held),
-    /// That hold has ended.
+    /// The hold with this label has ended.
     Released(Released),
     /// A key ring was added, or keys were removed.
     KeysChanged(KeysChanged),
@@ -145,7 +145,7 @@ pub enum RecordBody {
 /// A complete file of the archive.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stored {
-    /// Its path in the archive.
+    /// The file's path in the archive.
     pub path: StoredPath,
     /// Stored length in bytes.
     pub len: u64,
@@ -259,7 +259,7 @@ pub struct FullTaken {
     /// the source still has the same history.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end: Option<Sha256>,
-    /// Its collections; absent if not determined.
+    /// The snapshot's collections; absent if not determined.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub milvus: Option<MilvusSummary>,
     /// The state of its users and roles; absent if not determined.
@@ -412,9 +412,9 @@ pub struct ObjectsMirrored {
     pub piece: Stored,
     /// Number of objects that it adds.
     pub objects: u64,
-    /// Their total size at the source in bytes.
+    /// The total size of the added objects at the source in bytes.
     pub bytes: u64,
-    /// Their total stored size in bytes.
+    /// The total stored size of the added objects in bytes.
     pub stored_bytes: u64,
     /// See [`Progress::mirrored_to`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -432,16 +432,16 @@ pub struct IndexMerged {
     /// Only in format 2: index files of records before this one stay.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<Seq>,
-    /// Whether it was rebuilt after damage, so that the uses of its objects are assumed.
+    /// Whether the merged index was rebuilt after damage, so that the uses of its objects are assumed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_rebuilt: bool,
-    /// It replaces all index files and removals of records up to and including this one.
+    /// The merged index replaces all index files and removals of records up to and including this one.
     pub up_to: Seq,
     /// Number of objects that it adds to the index.
     pub objects: u64,
-    /// Their total size at the source in bytes.
+    /// The total size of the added objects at the source in bytes.
     pub bytes: u64,
-    /// Their total stored size in bytes.
+    /// The total stored size of the added objects in bytes.
     pub stored_bytes: u64,
 }
 
@@ -482,7 +482,7 @@ impl HoleFound {
         self.code.unwrap_or_else(|| HoleCause::parse(&self.cause))
     }
 
-    /// Whether it only reports an unknown key that names no object. All objects were archived as usual.
+    /// Whether the record only reports an unknown key that names no object. All objects were archived as usual.
     pub fn is_void(&self) -> bool {
         self.objects.is_empty() && self.kind() == HoleCause::UnknownTimestampKey
     }
@@ -493,10 +493,11 @@ impl HoleFound {
 pub struct MissingObject {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub collection: Option<Collection>,
-    /// Its size in bytes.
+    /// The missing object's size in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub len: Option<u64>,
-    /// Whether it is a single object that lists no others, so that a copy of it is all that its revisions lack.
+    /// Whether the missing object is a single object that lists no others, so that a copy of it is all that its revisions
+    /// lack.
     #[serde(default)]
     pub is_single: bool,
 }

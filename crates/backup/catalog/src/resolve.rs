@@ -103,7 +103,7 @@ pub enum PointNote {
     Unverified,
     /// The writer's clock was set back at this revision.
     ClockSetBack(Revision),
-    /// Its timeline is not the newest one.
+    /// The point's timeline is not the newest one.
     TimelineEnded(TimelineId),
     /// Another timeline has the same revision.
     OtherTimeline(TimelineId, Revision),

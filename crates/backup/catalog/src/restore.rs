@@ -64,7 +64,7 @@ pub struct RestoreSteps {
     pub present: u64,
     /// What is not restored, and why: one user-readable line each.
     pub lost: Vec<String>,
-    /// The same losses without revisions and timelines.
+    /// These losses without revisions and timelines.
     #[serde(skip)]
     pub lost_in_short: Vec<String>,
     /// Further notes for the user.

@@ -20,7 +20,7 @@ pub struct Shard {
 }
 
 impl Shard {
-    /// The one of `count` shards that has this key. It does not depend on which other keys exist.
+    /// The shard of `count` shards that has this key. It does not depend on which other keys exist.
     pub fn of_key(key: &[u8], count: u32) -> Self {
         let [a, b, c, d, ..] = Sha256::of(key).0;
         Self { number: u32::from_be_bytes([a, b, c, d]) % count + 1, count }

@@ -59,7 +59,7 @@ pub enum MissingData {
         count: u64,
         /// The first of them, at most [`NAMED_MAX`].
         objects: Vec<SourcePath>,
-        /// Their collections, as far as known.
+        /// The missing objects' collections, as far as known.
         collections: Vec<Collection>,
         /// Whether objects may be missing that are not counted.
         is_uncertain: bool,
@@ -129,7 +129,7 @@ pub struct UnrecoverableRange {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, thiserror::Error)]
 #[serde(rename_all = "snake_case", tag = "kind")]
 pub enum Cause {
-    /// They were never read from the source.
+    /// The revisions were never read from the source.
     #[error("the revisions were never read from the source: {detail}")]
     Gap {
         cause: GapCause,
@@ -147,7 +147,7 @@ pub enum Cause {
     /// Retention deleted them.
     #[error("the revisions were deleted by the retention policy")]
     Expired,
-    /// Their catalog records are lost.
+    /// The revisions' catalog records are lost.
     #[error("the catalog records of the revisions are lost")]
     RecordsLost,
 }

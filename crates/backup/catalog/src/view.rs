@@ -41,9 +41,9 @@ pub struct ArchiveView {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct TimelineView {
-    /// Its id.
+    /// The timeline's id.
     pub timeline: TimelineId,
-    /// Whether it is the current one.
+    /// Whether the timeline is the current one.
     pub current: bool,
     /// When it began.
     pub began_at_ms: UnixMillis,
@@ -60,11 +60,11 @@ pub struct TimelineView {
     pub seen_at_ms: Option<UnixMillis>,
     /// Recoverable and unrecoverable ranges, with the reasons.
     pub stretches: Vec<RevisionRange>,
-    /// Its full snapshots.
+    /// The timeline's full snapshots.
     pub fulls: Vec<FullView>,
     /// Number of change-log segments.
     pub tail_pieces: usize,
-    /// Their stored size in bytes.
+    /// The stored size of the segments in bytes.
     pub tail_bytes: u64,
     /// The periods with and without all writes that Milvus had not flushed; empty if no queue was configured.
     pub rows: Vec<RowSpan>,
@@ -75,7 +75,7 @@ pub struct TimelineView {
 /// A full snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct FullView {
-    /// Its record.
+    /// The snapshot's record.
     pub seq: Seq,
     pub revision: Revision,
     /// Time of the snapshot.
@@ -86,7 +86,7 @@ pub struct FullView {
     pub bytes: u64,
     /// Stored size in bytes.
     pub stored_bytes: u64,
-    /// Its path in the archive.
+    /// The snapshot's path in the archive.
     pub path: StoredPath,
     /// Number of source members whose hashes were compared.
     pub members_compared: usize,
@@ -97,7 +97,7 @@ pub struct FullView {
 /// A damaged file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct DamagedView {
-    /// Its path in the archive.
+    /// The file's path in the archive.
     pub path: StoredPath,
     /// The damage, as text.
     pub what: String,

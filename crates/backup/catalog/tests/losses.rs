@@ -11,7 +11,7 @@ fn drop_after(pauses_secs: &[i64]) -> SourceLoss {
     drop_leaving((0..pauses_secs.len() as u64).rev(), pauses_secs)
 }
 
-/// The same with the number of collections that each drop leaves.
+/// Like `drop_after`, but with the number of collections that each drop leaves.
 fn drop_leaving(counts: impl IntoIterator<Item = u64>, pauses_secs: &[i64]) -> SourceLoss {
     let mut archive = Archive::open();
     archive.full(10);

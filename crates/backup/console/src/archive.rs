@@ -61,7 +61,7 @@ let Some(catalog) = known.catalog() else { return };
         cached.iter().for_each(|(_, names)| names.fill_in_json(response));
     }
 
-    /// Its leases end with its last clone.
+    /// The reader's leases end with its last clone.
     pub(crate) fn reader(&self) -> Archive {
         self.reader.lock().for_view()
     }

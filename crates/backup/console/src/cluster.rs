@@ -20,18 +20,18 @@ pub type Histogram = Vec<(f64, f64)>;
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct ClusterView {
     pub members: Vec<MemberView>,
-    /// Its active alarms.
+    /// The cluster's active alarms.
     pub alarms: Vec<String>,
-    /// Its problems, the worst first.
+    /// The cluster's problems, the worst first.
     pub findings: Vec<Finding>,
 }
 
 /// A member. Figures are `None` if it does not respond.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct MemberView {
-    /// Its name, or its endpoint if that is not known.
+    /// The member's name, or its endpoint if that is not known.
     pub name: String,
-    /// Its client endpoint.
+    /// The member's client endpoint.
     pub endpoint: String,
     /// `leader`, `follower`, `learner`, `without a leader`, or `no response`.
     pub role: &'static str,

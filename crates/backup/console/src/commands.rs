@@ -52,7 +52,7 @@ impl Commands {
         self.line_with_key(words, reads_content && keys.is_some_and(KeysNeeded::is_encrypted))
     }
 
-    /// The same, if the caller knows whether the command needs the private key.
+    /// Like `line`, but if the caller knows whether the command needs the private key.
     pub(crate) fn line_with_key(&self, words: &str, needs_key: bool) -> String {
         let identity = if needs_key { format!(" --identity {}", self.identity) } else { String::new() };
         let is_main = |rest: &&str| eyrie_text::MAIN_COMMANDS.contains(&rest.split(' ').next().unwrap_or_default());

@@ -20,7 +20,7 @@ pub(crate) struct Event {
     /// For inserts and deletes: the time to go back to, as `--at` accepts it.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "as_text")]
     before_time: Option<UnixMillis>,
-    /// Whether it deleted so many rows that it is marked and kept like a drop.
+    /// Whether the event deleted so many rows that it is marked and kept like a drop.
     #[serde(skip)]
     is_large_delete: bool,
     kind: &'static str,

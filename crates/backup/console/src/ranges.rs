@@ -22,7 +22,7 @@ pub(crate) struct Range {
     pub(crate) to_ms: i64,
     pub(crate) state: RangeState,
     pub(crate) timeline: TimelineId,
-    /// Its first and last revision; where nothing can be restored, the nearest ones that can.
+    /// The range's first and last revision; where nothing can be restored, the nearest ones that can.
     pub(crate) revisions: [Option<i64>; 2],
     pub(crate) cause: Option<String>,
 }

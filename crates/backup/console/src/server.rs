@@ -26,7 +26,7 @@ use crate::{api, assets};
 pub struct Setup {
     /// The backup's configuration.
     pub config: Config,
-    /// Its file, for the commands that are shown.
+    /// The configuration's file, for the commands that are shown.
     pub config_file: PathBuf,
     /// How those commands call this program.
     pub program: String,
@@ -41,7 +41,7 @@ pub struct Setup {
 /// A console that runs until the process ends.
 #[derive(Debug)]
 pub struct Console {
-    /// Its address.
+    /// The console's address.
     pub url: String,
     /// The file with the admin token, if that was generated.
     pub token_file: Option<PathBuf>,
@@ -119,7 +119,7 @@ impl Console {
 }
 
 impl Shared {
-    /// The same with the key of the agent's drills, if the console has no other. A drill reports a key that is unreadable.
+    /// Adds the key of the agent's drills, if the console has no other. A drill reports a key that is unreadable.
     fn add_agent_key(&self) -> Option<Self> {
         let mut config = self.config.clone();
         config.console.identity =

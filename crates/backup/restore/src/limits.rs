@@ -135,7 +135,7 @@ pub const MILVUS_PROBE_LIMIT: Duration = Duration::from_secs(5);
 
 /// The rows in one request of an undo. Milvus needs about a tenth of a second for them, which adds to the race.
 pub(crate) const UNDO_BATCH_ROWS: usize = 4000;
-/// The same if Milvus calls a model for each row: the smallest limit of its providers.
+/// Like `UNDO_BATCH_ROWS`, but if Milvus calls a model for each row: the smallest limit of its providers.
 pub(crate) const UNDO_BATCH_ROWS_WITH_MODEL: usize = 30;
 /// The bytes in one request of an undo; Milvus accepts 64 MiB.
 pub(crate) const UNDO_BATCH_LEN: usize = 4 << 20;
@@ -147,7 +147,7 @@ pub(crate) const UNDO_DECODED_ROWS: usize = 512;
 pub(crate) const UNDO_POLL: Duration = Duration::from_millis(100);
 /// An undo pauses while the row log lacks one of its own writes that is older than this. It bounds the race.
 pub(crate) const UNDO_LAG_MAX: Duration = Duration::from_secs(3);
-/// It also pauses while the row log has not advanced for this long.
+/// An undo also pauses while the row log has not advanced for this long.
 pub(crate) const UNDO_SILENCE_MAX: Duration = Duration::from_secs(7);
 /// An undo asks the backup for a new mark if the last one is older than this. During writes, there is one a second.
 pub(crate) const UNDO_MARK_AGE_MAX_MS: u64 = 1500;

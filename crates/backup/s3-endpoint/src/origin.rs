@@ -40,13 +40,13 @@ pub enum Selection<'a> {
 /// A read-only object.
 #[derive(Clone, Debug)]
 pub struct OriginObject {
-    /// Its name.
+    /// The object's name.
     pub key: String,
-    /// Its size in bytes.
+    /// The object's size in bytes.
     pub len: u64,
-    /// Its entity tag, without quotes. It must be the same at every start.
+    /// The object's entity tag, without quotes. It must be the same at every start.
     pub etag: String,
-    /// Its time in milliseconds since the Unix epoch; also the same at every start.
+    /// The object's time in milliseconds since the Unix epoch; also the same at every start.
     pub modified_ms: u64,
     /// When its bytes may be served.
     pub verification: Verification,
@@ -59,6 +59,6 @@ pub enum Verification {
     AtEnd,
     /// When [`Origin::read`] returns them.
     InOrder,
-    /// The same, and blocks of this many bytes can be read singly. Only the last one is shorter.
+    /// Like `InOrder`, and blocks of this many bytes can be read singly. Only the last one is shorter.
     InBlocks(u64),
 }

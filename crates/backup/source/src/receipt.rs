@@ -63,7 +63,7 @@ impl RestoreReceipt {
         Ok(Self::read_with_revision(source).await?.0)
     }
 
-    /// The same, with the source's revision.
+    /// Like `read`, but with the source's revision.
     ///
     /// # Errors
     /// The source can't be read.
@@ -95,8 +95,8 @@ impl RestoreReceipt {
         self.archive == catalog.origin().to_string()
     }
 
-    /// Whether it explains a replaced source. A restore raises the revision above all archived ones, so the first backup of
-    /// its result uses the receipt up.
+    /// Whether the receipt explains a replaced source. A restore raises the revision above all archived ones, so the first
+    /// backup of its result uses the receipt up.
     pub fn is_new(&self, catalog: &Catalog) -> bool {
         let mut archived = catalog.timelines().filter_map(Timeline::newest_revision);
         self.is_from(catalog) && archived.all(|revision| revision < self.first_revision)

@@ -322,7 +322,7 @@ impl Command {
         }
     }
 
-    /// Whether it waits for a store that throttles. `tail` starts again by itself, and all others report the store.
+    /// Whether the command waits for a store that throttles. `tail` starts again by itself, and all others report the store.
     fn copies_much(&self) -> bool {
         matches!(
             self,
@@ -368,7 +368,7 @@ fn invalid(cause: impl Into<String>) -> Error {
     Error::new(ErrorKind::Request, cause)
 }
 
-/// The same, for an error that says what is wrong.
+/// Like `invalid`, for an error that says what is wrong.
 fn invalid_from(source: impl std::error::Error + Send + Sync + 'static) -> Error {
     invalid(source.to_string()).caused_by(source)
 }

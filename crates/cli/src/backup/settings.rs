@@ -217,7 +217,7 @@ impl Settings {
         Ok((config, archive))
     }
 
-    /// The same, with the flags of a command that writes into the running Milvus.
+    /// Like `archive_with`, but with the flags of a command that writes into the running Milvus.
     pub(super) fn archive_for_milvus(
         &self,
         key_files: &[PathBuf],

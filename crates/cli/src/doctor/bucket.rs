@@ -16,11 +16,11 @@ const FILES_NAMED: usize = 5;
 
 /// The metadata against which the bucket is checked.
 pub(super) enum Metadata<'a> {
-    /// That of the configuration's source. Its archive is read, too.
+    /// The metadata of the configuration's source. Its archive is read, too.
     Configured(&'a Config),
-    /// That of a running cluster.
+    /// The metadata of a running cluster.
     Cluster(&'a SourceConfig),
-    /// That of a snapshot file.
+    /// The metadata of a snapshot file.
     Snapshot(&'a Path),
 }
 

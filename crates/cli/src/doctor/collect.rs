@@ -27,11 +27,11 @@ const MEMBERS_MAX: usize = 32;
 /// Which members are inspected.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Members {
-    /// Those at the configured endpoints.
+    /// The members at the configured endpoints.
     Given,
-    /// Those in the cluster's member list.
+    /// The members in the cluster's member list.
     Listed,
-    /// The same, but only if the endpoints leave some out: listed addresses may not be reachable from here.
+    /// Like `Listed`, but only if the endpoints leave some out: listed addresses may not be reachable from here.
     ListedIfMore,
 }
 

@@ -214,7 +214,7 @@ impl Args {
         })
     }
 
-    /// The same store and bucket, as flags of `eyrie backup`.
+    /// The store and the bucket of these arguments, as flags of `eyrie backup`.
     fn heal_flags(&self, subject: &Subject) -> ArchiveFlags {
         let store = match &self.config {
             Some(file) => ("--config", file.display().to_string()),

@@ -21,7 +21,7 @@ pub(crate) struct Observations {
     pub(crate) are_alarms_unknown: bool,
     /// The size of the Milvus in this cluster, if there is one.
     pub(crate) milvus: Option<Milvus>,
-    /// Its metadata, if it was read.
+    /// Milvus's metadata, if it was read.
     pub(crate) metadata: Option<Metadata>,
     /// Servers that run on this machine.
     pub(crate) here: Vec<Local>,
@@ -84,12 +84,12 @@ impl From<&str> for StatusError {
 }
 
 impl ObservedMember {
-    /// Whether its metrics could be read, and have this one.
+    /// Whether the member's metrics could be read, and have this one.
     pub(super) fn has_metric(&self, name: &str) -> bool {
         self.metrics.as_ref().is_ok_and(|metrics| metrics.get(name).is_some())
     }
 
-    /// Whether it has responded, but not accepted the login.
+    /// Whether the member has responded, but not accepted the login.
     pub(crate) fn refuses_login(&self) -> bool {
         matches!(self.status, Err(StatusError::LoginRejected(_) | StatusError::LoginRequired(_)))
     }
@@ -107,7 +107,7 @@ pub(crate) struct MemberStatus {
     pub(crate) revision: i64,
     pub(crate) raft_index: u64,
     pub(crate) applied_index: u64,
-    /// It does not serve, because another store runs at an address of its cluster.
+    /// The member does not serve, because another store runs at an address of its cluster.
     pub(crate) has_rival: bool,
     pub(crate) learner: bool,
 }
@@ -121,7 +121,7 @@ pub(crate) struct Listed {
     pub(crate) host: String,
     pub(crate) peer_urls: Vec<String>,
     pub(crate) client_urls: Vec<String>,
-    /// Whether it has published its client URLs.
+    /// Whether the member has published its client URLs.
     pub(crate) has_started: bool,
     pub(crate) learner: bool,
 }
@@ -131,7 +131,7 @@ pub(crate) struct Listed {
 pub(crate) struct Milvus {
     /// Collections that are not dropped.
     pub(crate) collections: u64,
-    /// Their segments that are not dropped.
+    /// The collections' segments that are not dropped.
     pub(crate) segments: u64,
     /// There were too many segments to read their states, so `segments` is an upper bound.
     pub(crate) counts_dropped_segments: bool,
@@ -142,7 +142,7 @@ pub(crate) struct Milvus {
 /// Information from Milvus's metadata.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Metadata {
-    /// Its `etcd.rootPath`.
+    /// Milvus's `etcd.rootPath`.
     pub(crate) root: String,
     pub(crate) version: String,
     /// Storage versions and special features, one line each.

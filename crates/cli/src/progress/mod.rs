@@ -97,7 +97,7 @@ impl Progress {
         Arc::new(Self::start(verb, output, BYTES, Some(0), first_line))
     }
 
-    /// The same for a worker of `recover` or `init`.
+    /// Like `new`, for a worker of `recover` or `init`.
     pub(crate) fn of_worker() -> Arc<Self> {
         Arc::new(Self { is_worker: true, ..Self::start("", Output::Text, BYTES, Some(0), LINE_EVERY) })
     }
@@ -107,12 +107,12 @@ impl Progress {
         Arc::new(Self::start("", output, STATUS, None, Duration::ZERO))
     }
 
-    /// The same, but a pipe gets no line about quick steps.
+    /// Like `status`, but a pipe gets no line about quick steps.
     pub(crate) fn status_if_slow(output: Output) -> Arc<Self> {
         Arc::new(Self::start("", output, STATUS, None, LINE_EVERY))
     }
 
-    /// The same for a daemon: each line has time and level, unless it goes to a terminal.
+    /// Like `status_if_slow`, for a daemon: each line has time and level, unless it goes to a terminal.
     pub(crate) fn log(output: Output) -> Arc<Self> {
         Arc::new(Self { is_log: true, ..Self::start("", output, STATUS, None, Duration::ZERO) })
     }
@@ -147,7 +147,7 @@ impl Progress {
         Reporter::new(move |event| progress.show(event))
     }
 
-    /// The same, as a temporary: the bar is removed at the end of the statement.
+    /// A reporter for one statement: the bar is removed at the end of the statement.
     pub(crate) fn scoped(self: &Arc<Self>) -> ScopedReporter {
         ScopedReporter(self.clone(), self.reporter())
     }
@@ -242,7 +242,7 @@ impl Progress {
         self.print(Level::Info, line);
     }
 
-    /// The same with a level.
+    /// Prints a line with a level.
     pub(crate) fn print(&self, level: Level, message: &str) {
         match &self.display {
             Display::Terminal(bar) => bar.suspend(|| eprintln!("{}", level.label(message))),

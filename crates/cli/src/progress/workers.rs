@@ -12,7 +12,7 @@ use crate::output::is_verbose;
 pub(crate) struct WorkerOutput {
     verb: &'static str,
     output: Output,
-    /// That of the present step, from its first counts on.
+    /// The progress of the present step, from its first counts on.
     progress: Mutex<Option<Arc<Progress>>>,
 }
 

@@ -163,7 +163,7 @@ mod tests {
         start_name_server_with(lines, ResponseCode::NoError)
     }
 
-    /// The same for a server that answers every query with this code, if it is an error.
+    /// Like `start_name_server`, for a server that answers every query with this code, if it is an error.
     fn start_name_server_with(lines: &str, code: ResponseCode) -> ResolverSettings {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
         let port = socket.local_addr().unwrap().port();

@@ -52,7 +52,7 @@ const fn gate(name: &'static str, stage: Stage, meaning: FlagSupport) -> Gate {
 }
 
 impl Gate {
-    /// Whether it is enabled if nothing is configured.
+    /// Whether the gate is enabled if nothing is configured.
     pub(crate) fn default(&self) -> bool {
         self.stage == Beta
     }

@@ -11,7 +11,7 @@ use super::{feature_gates, values};
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct FlagValues {
     values: BTreeMap<&'static str, GivenValue>,
-    /// Whether they come from a configuration file.
+    /// Whether the values come from a configuration file.
     pub(super) is_from_file: bool,
     /// Notes to log once logging is set up.
     pub(crate) notes: Vec<Note>,

@@ -44,7 +44,7 @@ pub fn drain_when_dropped(request: Request<Incoming>) -> Request<DrainingBody> {
     request.map(|body| DrainingBody { rest: Some(body), is_http1, awaits_continue, is_stopping: None })
 }
 
-/// The same for a server that waits for its connections when it stops: from then on, nothing is discarded.
+/// Like `drain_when_dropped`, for a server that waits for its connections when it stops: from then on, nothing is discarded.
 pub fn drain_until_stopping(request: Request<Incoming>, is_stopping: &watch::Receiver<bool>) -> Request<DrainingBody> {
     let mut request = drain_when_dropped(request);
     let body = request.body_mut();

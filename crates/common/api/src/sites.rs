@@ -27,7 +27,7 @@ pub enum Rejection {
     /// A page of another site has sent it.
     #[error("requests from other web sites are rejected. {}", ALLOW)]
     OtherOrigin,
-    /// It is addressed to a name that another site may control.
+    /// The request is addressed to a name that another site may control.
     #[error("requests for hosts other than localhost or a loopback address are rejected. {}", ALLOW)]
     OtherHost,
 }

@@ -57,7 +57,7 @@ impl FileHash {
         }
     }
 
-    /// Its function.
+    /// The hash's function.
     pub fn kind(self) -> HashKind {
         match self {
             Self::Sha256(_) => HashKind::Sha256,
@@ -65,18 +65,18 @@ impl FileHash {
         }
     }
 
-    /// Its value, without the function.
+    /// The hash's value, without the function.
     pub fn bytes(self) -> [u8; 32] {
         let (Self::Sha256(Sha256(bytes)) | Self::Blake3(Blake3(bytes))) = self;
         bytes
     }
 
-    /// Its hex digits, if it is of this kind.
+    /// The hash's hex digits, if it is of this kind.
     pub fn hex_if(self, kind: HashKind) -> Option<String> {
         (self.kind() == kind).then(|| self.to_string())
     }
 
-    /// Whether it is the hash of `content`.
+    /// Whether the hash is the hash of `content`.
     pub fn matches(self, content: &[u8]) -> bool {
         self.kind().of(content) == self
     }

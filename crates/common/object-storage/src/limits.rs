@@ -18,7 +18,7 @@ pub const PART_BYTES: usize = 8 << 20;
 pub const PARTS_MAX: u64 = 10_000;
 /// Parts of one object that are uploaded to S3 concurrently, at most. One connection carries about 100 MB/s at 50 ms.
 pub const PARTS_AT_ONCE: usize = 4;
-/// The same for other stores, whose writes share no limit.
+/// Like `PARTS_AT_ONCE`, for other stores, whose writes share no limit.
 pub const UNSHARED_PARTS_AT_ONCE: usize = 2;
 /// Parts that all writes of a process to S3 have in memory beyond one each. Without such a spare part, a write reads nothing
 /// while it sends. Fewer writes than [`PARALLEL`] get the memory of the others, up to the end of this range.

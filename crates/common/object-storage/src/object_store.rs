@@ -26,8 +26,8 @@ pub struct Stat {
     pub etag: Option<String>,
     /// Time of the last write by the store's clock.
     pub modified: Option<SystemTime>,
-    /// Whether it is in an archive tier, such as Glacier, and must be thawed before it can be read. A listing also says
-    /// so of one that has been thawed.
+    /// Whether the object is in an archive tier, such as Glacier, and must be thawed before it can be read. A listing also
+    /// says so of one that has been thawed.
     pub is_frozen: bool,
     /// Whether the entity tag is known to be no hash of the content, as with SSE-KMS. A listing does not tell.
     pub is_etag_opaque: bool,
@@ -39,7 +39,7 @@ pub enum Listed {
     Object(Entry),
     /// Something that is not an object and is ignored: a link, a device or an unsupported name.
     Unsupported {
-        /// Its name, with unprintable parts replaced.
+        /// The object's name, with unprintable parts replaced.
         name: String,
         /// Why it is not an object.
         why: String,
@@ -149,7 +149,7 @@ pub(crate) trait ObjectStore: Send + Sync + 'static {
     async fn write(&self, key: &Key) -> Result<Box<dyn Parts>, StoreError>;
     /// Lists names that start with `prefix`, which can be any text, byte for byte and in the store's order.
     async fn list(&self, prefix: &str) -> Result<BoxStream<'static, Result<Listed, StoreError>>, StoreError>;
-    /// The same store, asked to begin its listings after this name. Returns `None` if there is no way to ask for that.
+    /// This store, asked to begin its listings after this name. Returns `None` if there is no way to ask for that.
     fn listing_after(&self, _name: &str) -> Option<Arc<dyn ObjectStore>> {
         None
     }

@@ -32,7 +32,7 @@ impl Owner {
         (folder.mode() & STICKY == 0).then_some(Self { uid: folder.uid(), gid: folder.gid() })
     }
 
-    /// The same for an open folder.
+    /// Like `of`, for an open folder.
     pub(crate) fn of_open(folder: &OwnedFd) -> Option<Self> {
         let folder = rustix::fs::fstat(folder).ok()?;
         (folder.st_mode & STICKY == 0).then_some(Self { uid: folder.st_uid, gid: folder.st_gid })

@@ -50,7 +50,7 @@ pub enum Event {
     Found {
         /// Number of objects.
         objects: u64,
-        /// Their size in bytes.
+        /// The size of the found objects in bytes.
         bytes: u64,
     },
     /// Work was completed.

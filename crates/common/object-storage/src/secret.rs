@@ -84,7 +84,7 @@ impl SecretSource {
         self.read().map_err(|cause| Error::new(ErrorKind::Config, cause))
     }
 
-    /// The same for a store's client, which needs the value itself.
+    /// Like `resolve`, for a store's client, which needs the value itself.
     pub(crate) fn reveal(&self) -> Result<String, StoreError> {
         self.read().map(|secret| secret.0).map_err(StoreError::config)
     }

@@ -46,7 +46,7 @@ pub enum BucketUrl {
 }
 
 impl BucketUrl {
-    /// The same place, independent of the working directory.
+    /// This place, independent of the working directory.
     #[must_use]
     pub fn absolute(&self) -> Self {
         match self {

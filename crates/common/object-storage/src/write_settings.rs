@@ -55,7 +55,7 @@ impl ObjectLock {
 }
 
 impl LockMode {
-    /// Its name in S3's API.
+    /// The mode's name in S3's API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Governance => "GOVERNANCE",

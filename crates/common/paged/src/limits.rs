@@ -9,7 +9,7 @@ pub(crate) const PAGE_LEN: usize = 256;
 /// which a table grows at once.
 const RESIDENT_PAGES: usize = 32;
 
-/// The same in tests, so that tables of a few entries use the file.
+/// Like `RESIDENT_PAGES`, but in tests, so that tables of a few entries use the file.
 const RESIDENT_PAGES_IN_TESTS: usize = 2;
 
 /// The file is allocated in blocks of this many bytes, so that a page often fits the place of another.

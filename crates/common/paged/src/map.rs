@@ -92,7 +92,7 @@ impl<K: Item + Ord, V: Item> PagedMap<K, V> {
         self.get_or_insert_with(key, V::default)
     }
 
-    /// The same with the value that `create` returns.
+    /// Like `get_or_default`, but with the value that `create` returns.
     pub fn get_or_insert_with(&mut self, key: K, create: impl FnOnce() -> V) -> &mut V {
         if !self.contains_key(&key) {
             self.insert(key.clone(), create());

@@ -12,7 +12,7 @@ use crate::tiers::Tier;
 
 const KAFKA_VERSION: &str = "4.1.2";
 const PULSAR_VERSION: &str = "3.0.7";
-/// Both log through it to their standard error.
+/// Both brokers log through this library to their standard error.
 const LOGGER: (&str, &str, &str) = ("org.slf4j", "slf4j-simple", "1.7.36");
 /// A start that is short and small matters more than later speed.
 const JAVA: &str = "java -Xmx768m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Djava.net.preferIPv4Stack=true";
@@ -47,16 +47,16 @@ pub enum Product {
 /// A broker with its files in a folder. It says how to run it, and runs nothing.
 #[derive(Clone, Debug)]
 pub struct Broker {
-    /// Its kind.
+    /// The broker's kind.
     pub product: Product,
-    /// Its folder. What is there from an earlier start stays.
+    /// The broker's folder. What is there from an earlier start stays.
     pub dir: PathBuf,
     /// The port for clients, that of Kafka's controller or of Pulsar's administration, and that of Pulsar's storage.
     pub ports: [u16; 3],
 }
 
 impl Product {
-    /// The one with this name.
+    /// The product with this name.
     pub fn find(name: &str) -> Option<Self> {
         [Self::Kafka, Self::Pulsar].into_iter().find(|product| product.name() == name)
     }
@@ -212,7 +212,7 @@ impl Broker {
         Ok(format!("{JAVA} {files} -cp '{jars}/{logger}-{version}.jar:{jars}/*'"))
     }
 
-    /// Whether its log shows that it serves clients.
+    /// Whether the broker's log shows that it serves clients.
     pub fn is_ready(&self) -> bool {
         let log = read_log(&self.dir);
         match self.product {

@@ -123,7 +123,7 @@ impl ObjectServer {
         self.settings_at(self.address, folder)
     }
 
-    /// The same for a client that connects through a relay.
+    /// Like `settings`, for a client that connects through a relay.
     pub fn settings_at(&self, address: SocketAddr, folder: &str) -> String {
         let dir = self.dir.display();
         let keys = format!(", access-key: !file {dir}/access-key, secret-key: !file {dir}/secret-key");

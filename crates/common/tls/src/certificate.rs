@@ -19,9 +19,9 @@ pub struct CertificateNames {
 /// The side of a connection that shows a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CertificateUsage {
-    /// It accepted the connection.
+    /// The certificate's holder accepted the connection.
     Server,
-    /// It opened the connection.
+    /// The certificate's holder opened the connection.
     Client,
 }
 

@@ -132,7 +132,7 @@ impl Tls {
         self
     }
 
-    /// The same configuration without ALPN, for plain HTTP.
+    /// This configuration without ALPN, for plain HTTP.
     pub fn for_pages(&self) -> Tls {
         let mut config = ClientConfig::clone(&self.config);
         config.alpn_protocols.clear();

@@ -45,7 +45,7 @@ impl Milvus {
         Ok(self.collection_ids(&name.database).await?.get(&name.name).copied())
     }
 
-    /// Those of the names that a collection has, in their order.
+    /// The names that a collection has, in their order.
     pub async fn select_existing(&self, names: &[CollectionName]) -> Result<Vec<CollectionName>> {
         let mut existing: BTreeSet<CollectionName> = BTreeSet::new();
         for database in self.databases().await? {

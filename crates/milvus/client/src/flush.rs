@@ -10,9 +10,9 @@ use crate::{Milvus, Result};
 /// The rows of a loaded collection.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RowCounts {
-    /// Those that a query returns. A delete changes this at once.
+    /// The rows that a query returns. A delete changes this at once.
     pub live: u64,
-    /// Those in its segments, with deleted ones until they are compacted.
+    /// The rows in the collection's segments, with deleted ones until they are compacted.
     pub stored: u64,
 }
 

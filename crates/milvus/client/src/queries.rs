@@ -21,9 +21,9 @@ const BEFORE_ALL_ROWS: HybridTs = HybridTs(1 << 32);
 pub struct QueryTarget<'a> {
     /// The connection.
     pub milvus: &'a Milvus,
-    /// Their collection.
+    /// The queries' collection.
     pub name: CollectionName,
-    /// Their partitions; none stands for all.
+    /// The queries' partitions; none stands for all.
     pub partitions: Vec<String>,
 }
 

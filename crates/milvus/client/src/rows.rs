@@ -15,11 +15,11 @@ use crate::{request, schema};
 /// A collection as Milvus has it now.
 #[derive(Debug, Clone, PartialEq)]
 pub struct LiveCollection {
-    /// Its name, even if it was asked for by an alias.
+    /// The collection's name, even if it was asked for by an alias.
     pub name: CollectionName,
     pub id: CollectionId,
     pub schema: CollectionSchema,
-    /// Its properties, and those of its schema.
+    /// The collection's properties, and those of its schema.
     pub properties: BTreeMap<String, String>,
     /// The names of its partitions.
     pub partitions: BTreeMap<PartitionId, String>,

@@ -29,11 +29,11 @@ pub struct Searched {
     /// The collection, as `database.name`.
     pub collection: String,
     pub rows: u64,
-    /// Whether it was loaded. That needs an index on each vector field.
+    /// Whether the collection was loaded. That needs an index on each vector field.
     pub loaded: bool,
     /// The results of a search for ten neighbours; `None` if it is not loaded, or has no dense vectors.
     pub results: Option<usize>,
-    /// Whether its rows have a time to live.
+    /// Whether the collection's rows have a time to live.
     pub rows_expire: bool,
     /// The checks whose requests Milvus has rejected as invalid, each with its answer.
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -26,7 +26,7 @@ pub struct NamedRelease {
 pub enum ReleaseFault {
     /// A streaming node gives up a flush that it begins before its assignment is recorded.
     SkipsFirstFlush,
-    /// Its topics are in `public/default`, whatever `pulsar.tenant` and `pulsar.namespace` say.
+    /// The release's topics are in `public/default`, whatever `pulsar.tenant` and `pulsar.namespace` say.
     IgnoresPulsarNamespace,
     /// A loaded segment ignores deletes that are older than one that it has.
     IgnoresOlderDeletes,
@@ -36,7 +36,7 @@ pub enum ReleaseFault {
     NestsLocalFiles,
     /// With local storage, it looks for text indexes and JSON statistics below `minio.rootPath`, and fails the load.
     MissesLocalStatistics,
-    /// Its Woodpecker reads only files of version 5, and only keys at the top level.
+    /// The release's Woodpecker reads only files of version 5, and only keys at the top level.
     HasEarlyWoodpecker,
 }
 
@@ -82,13 +82,13 @@ impl fmt::Display for Release {
 }
 
 impl NamedRelease {
-    /// Whether it may be older than the release that has last used these keys.
+    /// Whether the named release may be older than the release that has last used these keys.
     pub fn may_precede(self, layout: &Layout) -> bool {
         let patches = self.patch.zip(layout.last_started.as_deref().and_then(patch_of));
         self.line < layout.release() || self.line == layout.release() && patches.is_none_or(|(own, other)| own < other)
     }
 
-    /// Whether it is known to be older, if only by its patch version.
+    /// Whether the named release is known to be older, if only by its patch version.
     pub fn precedes(self, layout: &Layout) -> bool {
         self.may_precede(layout) && (self.patch.is_some() || self.line < layout.release())
     }

@@ -54,11 +54,12 @@ pub struct Needs {
 /// What a writer does to a broker beside writing the channels, or cannot find out about it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Preparation {
-    /// It creates these of [`Needs::other_topics`], because the broker would not.
+    /// The restore creates these of [`Needs::other_topics`], because the broker would not.
     CreatesTopics(Vec<String>),
     /// The topics that it creates take messages of so many bytes, because the broker's default may be too low.
     RaisesMessageLimit(usize),
-    /// It gives the topics a retention of a week, because the broker would delete their messages before Milvus has read them.
+    /// The restore gives the topics a retention of a week, because the broker would delete their messages before Milvus has
+    /// read them.
     SetsRetention {
         /// The command that sets one for all topics of Milvus.
         command: String,

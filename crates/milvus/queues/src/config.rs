@@ -54,7 +54,7 @@ impl QueueConfig {
         }
     }
 
-    /// Its folder, if it is on Milvus's volume. Only such a queue can be moved aside.
+    /// The queue's folder, if it is on Milvus's volume. Only such a queue can be moved aside.
     pub fn folder(&self) -> Option<&Path> {
         match self {
             Self::RocksMq { path } | Self::LocalWoodpecker { path } => Some(path),
@@ -92,7 +92,7 @@ impl QueueConfig {
         }
     }
 
-    /// The same queue as Milvus 2.6.3 finds it, if that is elsewhere: it ignores `pulsar.tenant` and `pulsar.namespace`.
+    /// This queue as Milvus 2.6.3 finds it, if that is elsewhere: it ignores `pulsar.tenant` and `pulsar.namespace`.
     pub fn without_namespace(&self) -> Option<Self> {
         match self {
             Self::Pulsar(pulsar) if pulsar.namespace != PulsarConfig::DEFAULT_NAMESPACE => {

@@ -23,7 +23,7 @@ pub struct Message {
 /// A physical channel of Milvus.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Channel {
-    /// Its name, which is that of the topic.
+    /// The channel's name, which is that of the topic.
     pub name: String,
     /// Woodpecker's ID, from its key `logs/<name>`. Without one, the channel does not exist in Woodpecker.
     pub log_id: Option<u64>,

@@ -49,7 +49,7 @@ pub(crate) struct Credentials {
 pub(crate) struct Socket {
     stream: Box<dyn Stream>,
     received: BytesMut,
-    /// Its `host:port`.
+    /// The socket's `host:port`.
     pub(crate) address: String,
     /// The broker, for messages.
     pub(crate) name: String,

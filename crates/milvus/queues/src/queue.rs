@@ -121,7 +121,7 @@ impl Queue {
         Self { needs, ..self }
     }
 
-    /// The same queue, with Woodpecker's objects under the same names in another bucket. Other queues stay as they are.
+    /// This queue, with Woodpecker's objects under the same names in another bucket. Other queues stay as they are.
     ///
     /// # Errors
     /// [`ErrorKind::Config`](crate::ErrorKind::Config) if these names are invalid.

@@ -17,7 +17,7 @@ const ANNOUNCED_MAX: usize = 16;
 pub struct PeerAddresses {
     own: MemberId,
     members: BTreeMap<MemberId, Vec<String>>,
-    /// Those that have published their client URLs.
+    /// The members that have published their client URLs.
     served: BTreeSet<MemberId>,
     removed: BTreeSet<MemberId>,
     /// The newest last.

@@ -17,13 +17,13 @@ pub struct Answer {
     pub cluster: ClusterId,
     /// The peer.
     pub from: MemberId,
-    /// Its roster after the introduction; `None` from a release without marks.
+    /// The responding member's roster after the introduction; `None` from a release without marks.
     pub roster: Option<Roster>,
     /// The members that it knows.
     pub members: Vec<Member>,
     /// The last log entry that it has applied.
     pub applied: u64,
-    /// It knows that the new member was removed.
+    /// The responding member knows that the new member was removed.
     pub has_removed_caller: bool,
 }
 

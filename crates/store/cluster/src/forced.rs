@@ -25,9 +25,9 @@ pub struct ForcedPlan<'a> {
 /// Why a member cannot continue alone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Refusal {
-    /// It was removed from the cluster.
+    /// The member was removed from the cluster.
     Removed,
-    /// It was added, but has not received the cluster's data yet.
+    /// The member was added, but has not received the cluster's data yet.
     NoData,
 }
 

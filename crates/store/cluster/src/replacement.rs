@@ -39,9 +39,9 @@ pub enum Step {
 /// Why a member is not replaced now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Refusal {
-    /// It was never a member.
+    /// The member was never a member.
     Unknown,
-    /// It is a learner that has run.
+    /// The member is a learner that has run.
     Learner,
     /// Another member that has run has its peer URLs.
     UrlsTaken,

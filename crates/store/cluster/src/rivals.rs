@@ -16,7 +16,7 @@ const ETCD_QUORUM_AGE: Duration = Duration::from_secs(3);
 const QUORUM_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// How long a rival must be absent at least: longer than its restart and an election.
 const RELEASE_AFTER_MIN: Duration = Duration::from_secs(6);
-/// The same after a restart of this member: the rival may be restarting too.
+/// Like `RELEASE_AFTER_MIN`, but after a restart of this member: the rival may be restarting too.
 const RELEASE_AFTER_RESTART: Duration = Duration::from_secs(30);
 /// How long a rival must be absent at most: longer than a reboot of its machine.
 const RELEASE_AFTER_MAX: Duration = Duration::from_secs(600);
@@ -30,7 +30,7 @@ pub struct Origin {
     pub created_ms: u64,
     /// How long before the member's start that was.
     pub age: Duration,
-    /// Whether it began without data.
+    /// Whether the data directory began without data.
     pub began_empty: bool,
     /// The members of the cluster from whose data it was restored.
     pub replaces: Vec<MemberId>,
@@ -39,23 +39,23 @@ pub struct Origin {
 /// Whether a store was created at an address of a running store. A member keeps this on disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Arrival {
-    /// It was not.
+    /// No other store was there.
     #[default]
     Alone,
-    /// It was, and yields to that store.
+    /// Another store was there, and this one yields to it.
     Late(ClusterId),
-    /// It was, but has data of its own now. It yields no longer, and replaces no store.
+    /// Another store was there, but this one has data of its own now. It yields no longer, and replaces no store.
     Settled,
 }
 
 /// What a member sees of its own store.
 #[derive(Debug, Clone, Default)]
 pub struct OwnStore {
-    /// Whether it knows a leader.
+    /// Whether the store knows a leader.
     pub has_leader: bool,
-    /// Whether it has applied its whole log, and no key was ever written.
+    /// Whether the store has applied its whole log, and no key was ever written.
     pub is_empty: bool,
-    /// Its revision, once it has applied its whole log.
+    /// The store's revision, once it has applied its whole log.
     pub revision: Option<i64>,
     /// The members of its cluster.
     pub members: Vec<MemberId>,
@@ -83,7 +83,7 @@ pub struct Credentials {
 /// A member of another cluster, or of another founding of this one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OtherStore {
-    /// Its peer URL.
+    /// The other store's peer URL.
     pub url: String,
     pub cluster: ClusterId,
     /// How it was found.
@@ -95,9 +95,9 @@ pub struct OtherStore {
 /// How another store shares an address with this cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Contact {
-    /// It responds at the address of a member of this cluster.
+    /// The other store responds at the address of a member of this cluster.
     AtMemberAddress,
-    /// It takes this member for one of its own.
+    /// The other store takes this member for one of its own.
     Calls,
 }
 
@@ -110,7 +110,7 @@ pub enum Reason {
     Empty,
     /// This store was created at an address of the other store, while that one was running.
     Late,
-    /// The same for a single member that began empty. It never serves again: Milvus would delete its objects.
+    /// Like `Late`, for a single member that began empty. It never serves again: Milvus would delete its objects.
     LateAndEmpty,
 }
 
@@ -118,7 +118,7 @@ pub enum Reason {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Block {
     pub cluster: ClusterId,
-    /// Its peer URL; `None` until it has responded in this run.
+    /// The other store's peer URL; `None` until it has responded in this run.
     pub url: Option<String>,
     /// Why it wins.
     pub reason: Reason,
@@ -141,7 +141,7 @@ pub struct RivalGuard {
 }
 
 impl Credentials {
-    /// Those of an etcd, which is assumed to have data.
+    /// The credentials of an etcd, which is assumed to have data.
     pub fn of_etcd(has_quorum: bool) -> Self {
         Self { quorum_age: has_quorum.then_some(ETCD_QUORUM_AGE), ..Self::default() }
     }

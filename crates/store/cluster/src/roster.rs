@@ -50,7 +50,7 @@ pub struct Roster {
     pub own: MemberId,
     /// The mark of its data directory.
     pub mark: Mark,
-    /// Whether it takes part in consensus.
+    /// Whether the member takes part in consensus.
     pub stage: Stage,
     /// Members that met before any of them was admitted.
     pub founders: Marks,
@@ -59,14 +59,14 @@ pub struct Roster {
     /// Drawn at random when a member continues alone, so that members of the old cluster can be told apart even if it
     /// has never heard of them. Otherwise 0.
     pub fork: u64,
-    /// Its founding may have had members without marks, so `founders` may be fewer than a majority.
+    /// The cluster's founding may have had members without marks, so `founders` may be fewer than a majority.
     pub predates_marks: bool,
 }
 
 /// Why two members must not work together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mismatch {
-    /// Both have run, in two foundings.
+    /// Both members have run, in two foundings.
     OtherFounding,
     /// The peer knows this member's ID with another data directory.
     OwnDataLost,
@@ -79,11 +79,11 @@ pub enum Mismatch {
 /// What the applied membership says about a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Standing {
-    /// It is a member, and has published its client URLs through this member's log.
+    /// The peer is a member, and has published its client URLs through this member's log.
     Served,
-    /// It is a member, but has not.
+    /// The peer is a member, but has not published its client URLs.
     Member,
-    /// It was removed.
+    /// The peer was removed.
     Removed,
     /// Nothing: it may have been added since.
     Unknown,
@@ -92,7 +92,7 @@ pub enum Standing {
 /// Why a peer's messages are not accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rejection {
-    /// Their data directories do not belong together.
+    /// The two members' data directories do not belong together.
     Mismatch(Mismatch),
     /// The peer was removed, and must stop.
     Removed,

@@ -70,7 +70,7 @@ pub enum Kind {
     },
     /// A store written by a newer release.
     Newer {
-        /// Its layout version.
+        /// The file's layout version.
         version: u32,
     },
     /// The data directory of an upstream etcd.
@@ -101,7 +101,8 @@ pub struct Identity {
 pub struct DirOrigin {
     /// When it was created, restored, or made to continue alone, in milliseconds since 1970. 0 in earlier releases.
     pub created_ms: u64,
-    /// Whether it began without data, so that its first log entries describe it completely. `None` in earlier releases.
+    /// Whether the data directory began without data, so that its first log entries describe it completely. `None` in earlier
+    /// releases.
     pub began_empty: Option<bool>,
     /// The members of the cluster that it replaces.
     pub replaces: Vec<MemberId>,
@@ -121,7 +122,7 @@ pub struct DataDir {
     wal_path: PathBuf,
     identity: Identity,
     wal_dir: Option<PathBuf>,
-    /// Whether it is being filled by a restore.
+    /// Whether the data directory is being filled by a restore.
     restore: bool,
     origin: DirOrigin,
     _lock: DirLock,

@@ -15,7 +15,7 @@ use eyrie_disk::tables::{Options, RedbTables};
 use eyrie_disk::{Error, ErrorKind};
 use eyrie_state::{Bucket, ClusterId, Member, MemberId, Revision, State};
 
-/// The same store as written by each release.
+/// One store, as each release has written it.
 fn releases() -> [(Option<StorageVersion>, Database); 3] {
     [
         (None, Database::etcd_3_5()),

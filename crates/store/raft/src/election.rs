@@ -14,7 +14,7 @@ const RELUCTANT_TIMEOUTS: usize = 2;
 pub(crate) struct Candidacy {
     /// The index of the last snapshot. Until it is applied, the library would look for entries that it has replaced.
     pub(crate) snapshot_index: u64,
-    /// It could not take writes as a leader. It still stands if nobody else does, since reads need a leader too.
+    /// The member could not take writes as a leader. It still stands if nobody else does, since reads need a leader too.
     pub(crate) is_reluctant: bool,
     /// Role changes so far: part of the random election timeout.
     role_changes: u64,

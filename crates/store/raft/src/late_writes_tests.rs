@@ -17,7 +17,7 @@ struct Write {
 
 struct Member {
     node: RaftNode,
-    /// Its disk.
+    /// The member's disk.
     entries: Vec<Entry>,
     hard_state: HardState,
     writes: VecDeque<Write>,

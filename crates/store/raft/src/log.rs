@@ -15,7 +15,7 @@ pub enum EntryKind {
 /// One entry of the replicated log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// Its position: the first is 1, without gaps.
+    /// The entry's position: the first is 1, without gaps.
     pub index: u64,
     /// The term of the leader that created it.
     pub term: u64,

@@ -51,7 +51,7 @@ impl Message {
         self.0.to
     }
 
-    /// Whether it announces a snapshot; the snapshot itself is transferred separately.
+    /// Whether the message announces a snapshot; the snapshot itself is transferred separately.
     pub fn is_snapshot(&self) -> bool {
         self.0.get_msg_type() == MessageType::MsgSnapshot
     }
@@ -61,23 +61,23 @@ impl Message {
         self.is_snapshot().then(|| mark_of(self.0.get_snapshot()))
     }
 
-    /// The same announcement for a snapshot that was taken at `mark`.
+    /// This announcement for a snapshot that was taken at `mark`.
     pub fn with_snapshot(mut self, mark: &SnapshotMark) -> Self {
         self.0.set_snapshot(raft_snapshot(mark));
         self
     }
 
-    /// Whether it contains entries for the log.
+    /// Whether the message contains entries for the log.
     pub fn has_entries(&self) -> bool {
         !self.0.entries.is_empty()
     }
 
-    /// Whether it is a leader's request to append entries. Requests for a read index have an entry too.
+    /// Whether the message is a leader's request to append entries. Requests for a read index have an entry too.
     pub(crate) fn is_append(&self) -> bool {
         self.0.get_msg_type() == MessageType::MsgAppend && self.has_entries()
     }
 
-    /// Whether it may be sent before this member's writes are durable: it says nothing about this member's log.
+    /// Whether the message may be sent before this member's writes are durable: it says nothing about this member's log.
     pub(crate) fn is_independent_of_writes(&self) -> bool {
         matches!(self.0.get_msg_type(), MessageType::MsgHeartbeatResponse | MessageType::MsgReadIndex)
     }

@@ -74,7 +74,7 @@ pub struct RaftStatus {
     pub term: u64,
     /// The leader it knows; 0 for none.
     pub leader: u64,
-    /// It is the leader itself.
+    /// The member is the leader itself.
     pub is_leader: bool,
     /// The last committed index it knows.
     pub commit: u64,
@@ -84,11 +84,11 @@ pub struct RaftStatus {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FollowerProgress {
     pub member: u64,
-    /// It has all entries up to this index.
+    /// The follower has all entries up to this index.
     pub matched: u64,
-    /// It votes.
+    /// The follower votes.
     pub voter: bool,
-    /// It has responded recently.
+    /// The follower has responded recently.
     pub active: bool,
 }
 
@@ -264,7 +264,7 @@ impl RaftNode {
         self.node.report_snapshot(member, if installed { SnapshotStatus::Finish } else { SnapshotStatus::Failure });
     }
 
-    /// Whether it is the leader and not transferring its leadership.
+    /// Whether the member is the leader and not transferring its leadership.
     pub fn can_propose(&self) -> bool {
         self.node.raft.state == StateRole::Leader && self.node.raft.lead_transferee.is_none()
     }

@@ -10,7 +10,7 @@ pub(crate) const PROPOSALS_PER_BATCH_MAX: usize = 2_048;
 pub(crate) const PROPOSAL_BYTES_PER_BATCH_MAX: usize = 8 << 20;
 /// Items in one round up to which the member counts as idle: then the I/O thread that received them runs the raft loop.
 pub(crate) const QUIET_BATCH_MAX: usize = 4;
-/// Such rounds in a row after a larger one, before a client thread syncs the log again. A busy member has single ones, too.
+/// Quiet rounds in a row after a larger one, before a client thread syncs the log again. A busy member has single ones, too.
 pub(crate) const QUIET_ROUNDS_MIN: usize = 8;
 /// An iteration of the raft loop on an I/O thread that takes longer shows a slow disk: many times the usual sync.
 pub(crate) const IO_ITERATION_MAX: Duration = Duration::from_millis(50);
@@ -66,11 +66,12 @@ pub(crate) const REVISION_PINNED_MAX: Duration = Duration::from_secs(120);
 pub(crate) const COMPACTION_DELAY_CHECK: Duration = Duration::from_millis(20);
 /// Compactions whose hash is remembered, as in etcd.
 pub(crate) const COMPACTION_HASHES_MAX: usize = 10;
-/// Those of them that are computed at once, each by a thread.
+/// The hashes that are computed at once, each by a thread.
 pub(crate) const COMPACTION_HASHES_RUNNING_MAX: usize = 3;
 /// Size of one message in a snapshot stream: four times etcd's, which saves its client a quarter of the work.
 pub(crate) const SNAPSHOT_CHUNK_BYTES: usize = 128 * 1024;
-/// The same while entries are applied: etcd's size. The thread that sends the waiting messages also serves puts.
+/// Like `SNAPSHOT_CHUNK_BYTES`, but while entries are applied: etcd's size. The thread that sends the waiting messages also
+/// serves puts.
 pub(crate) const SNAPSHOT_CHUNK_BYTES_BUSY: usize = 32 * 1024;
 /// The default quota: 2 GiB (etcd's figure).
 pub(crate) const QUOTA_BYTES_DEFAULT: i64 = 2 * 1024 * 1024 * 1024;
@@ -139,7 +140,7 @@ pub(crate) const PEER_BATCH_BYTES: usize = 2 << 20;
 pub(crate) const PEER_ITEMS_WAITING_MAX: usize = 4_096;
 /// Size of a request on the peer port, and of the message with which a stream identifies its sender.
 pub(crate) const PEER_REQUEST_BYTES_MAX: usize = 256 * 1024;
-/// Such requests that one connection may be sending at once.
+/// Unfinished requests that one connection of a peer may be sending at once.
 pub(crate) const PEER_UNFINISHED_REQUESTS_MAX: usize = 16;
 /// Size of a message from an identified member: the highest `--max-request-bytes` and a batch. It does not follow this
 /// member's setting, since the sender may have another one, and logs and snapshots keep what was once accepted.

@@ -60,7 +60,7 @@ pub(crate) struct Disk {
     corrupt: bool,
     /// What the member knows about data directories; `None` before its first start.
     pub(crate) roster: Option<Rc<Roster>>,
-    /// It took the place of the member's own disk. Members cannot see this.
+    /// The disk took the place of the member's own disk. Members cannot see this.
     pub(crate) is_replacement: bool,
     /// The tables have damage that the member finds while it runs.
     pub(crate) has_damaged_tables: bool,

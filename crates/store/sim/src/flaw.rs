@@ -75,7 +75,7 @@ impl Flaw {
         Flaw::StaleProgress,
     ];
 
-    /// Its name in scripts.
+    /// The flaw's name in scripts.
     pub fn name(self) -> String {
         match self {
             Flaw::Driver(flaw) => format!("{flaw:?}"),

@@ -14,7 +14,7 @@ const SECOND: Time = 1_000_000;
 /// See the module.
 #[derive(Debug, Default)]
 pub(crate) struct Holder {
-    /// Its lease, which is granted or being granted, and the TTL.
+    /// The holder's lease, which is granted or being granted, and the TTL.
     lease: Option<(LeaseId, Time)>,
     /// The request without a response, and when it was sent.
     in_flight: Option<(RequestId, Time)>,

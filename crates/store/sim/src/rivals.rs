@@ -74,7 +74,7 @@ struct Store {
 struct Volume {
     store: usize,
     arrival: Arrival,
-    /// Whether it has an empty store of one member that was blocked for a store that lists its host.
+    /// Whether the volume has an empty store of one member that was blocked for a store that lists its host.
     is_accident: bool,
 }
 

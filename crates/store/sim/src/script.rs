@@ -90,7 +90,7 @@ impl Step {
         self.target_mut().copied()
     }
 
-    /// The same step for other members.
+    /// This step for other members.
     pub(crate) fn at(mut self, target: Target) -> Step {
         self.target_mut().into_iter().for_each(|own| *own = target);
         self

@@ -108,7 +108,7 @@ impl<T: Tables> State<T> {
 }
 
 impl Command {
-    /// Whether its outcome may contain pairs, which [`State::apply_unanswered`] leaves out.
+    /// Whether the command's outcome may contain pairs, which [`State::apply_unanswered`] leaves out.
     pub fn asks_for_pairs(&self) -> bool {
         match self {
             Command::Put(put) => put.prev_kv,

@@ -83,7 +83,7 @@ impl<T: Tables> State<T> {
         self.plan_hash(revision, self.raised)
     }
 
-    /// The same for a comparison of members. It leaves out the mark of a raised revision, which a member lacks if an
+    /// Like `hash_kv`, for a comparison of members. It leaves out the mark of a raised revision, which a member lacks if an
     /// earlier release has restored it.
     ///
     /// # Errors

@@ -34,10 +34,10 @@ pub const POSITION_KEY_LEN: usize = 17;
 /// Why a record or a row cannot be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RowError {
-    /// It is not a protobuf message.
+    /// The row is not a protobuf message.
     #[error("{0}")]
     Malformed(&'static str),
-    /// It is a message of another type.
+    /// The row is a message of another type.
     #[error("a field has the wrong type")]
     WrongType,
     /// A field is missing, or has a value that no release writes.

@@ -28,7 +28,7 @@ impl Txn {
         self.success.iter().chain(&self.failure).all(|op| matches!(op, Op::Range(_)))
     }
 
-    /// Whether it concerns only few keys, each by its name.
+    /// Whether the transaction concerns only few keys, each by its name.
     pub(crate) fn is_small(&self) -> bool {
         let is_one = |keys: &KeyRange| matches!(keys, KeyRange::One(_));
         let ops = || self.success.iter().chain(&self.failure);
@@ -42,7 +42,7 @@ impl Txn {
             })
     }
 
-    /// Whether it contains a put at any depth.
+    /// Whether the transaction contains a put at any depth.
     pub(crate) fn puts(&self) -> bool {
         self.success.iter().chain(&self.failure).any(|op| match op {
             Op::Put(_) => true,

@@ -72,13 +72,13 @@ pub(crate) struct Facts {
 /// What the agent of this process does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Phase {
-    /// It has neither watched the source nor failed yet.
+    /// The backup has neither watched the source nor failed yet.
     #[default]
     Starting,
     Running,
-    /// Its last run failed.
+    /// The backup's last run failed.
     Failed,
-    /// It waits until another writer stops.
+    /// The backup waits until another writer stops.
     Standby,
     /// There is none: the process is a console.
     Absent,
@@ -111,7 +111,7 @@ pub struct SourceReport {
 /// A critical finding of `eyrie doctor`.
 #[derive(Debug, Clone)]
 pub struct CriticalFinding {
-    /// Its stable name.
+    /// The finding's stable name.
     pub kind: &'static str,
     /// An endpoint, a member or `cluster`.
     pub about: String,

@@ -50,7 +50,7 @@ pub struct Health {
     /// The period of inserts and deletes that a restore would lose; `None` if that is not known, or if no rows can be
     /// restored.
     pub rows_rpo_ms: Option<u64>,
-    /// The same for the metadata.
+    /// The period of changes of the metadata that a restore would lose.
     pub metadata_rpo_ms: Option<u64>,
     /// The catalog's verdict; `None` if there is no archive, or it has not been read.
     pub protection: Option<Protection>,
@@ -84,7 +84,7 @@ pub struct Alarm {
     /// Distinguishes alarms of one kind: the job, the replica, or the kind of finding.
     #[serde(skip)]
     subject: Cow<'static, str>,
-    /// It is normal for a short time, so it causes no notice yet.
+    /// The alarm is normal for a short time, so it causes no notice yet.
     #[serde(skip)]
     is_expected: bool,
 }
@@ -173,7 +173,7 @@ pub enum AlarmKind {
 }
 
 impl AlarmKind {
-    /// Its name in JSON and in metrics.
+    /// The alarm's name in JSON and in metrics.
     pub fn name(self) -> String {
         serde_json::to_value(self).ok().and_then(|name| name.as_str().map(str::to_owned)).unwrap_or_default()
     }
@@ -233,7 +233,7 @@ impl AlarmKind {
         Some(NoticeTexts { event, severity, end_event, resolution })
     }
 
-    /// Whether it is about the agent's own work, and so follows from no finding.
+    /// Whether the alarm is about the agent's own work, and so follows from no finding.
     pub fn is_about_agent(self) -> bool {
         matches!(
             self,
@@ -264,7 +264,7 @@ struct NoticeTexts {
 }
 
 impl Level {
-    /// Its name in JSON and in metrics.
+    /// The level's name in JSON and in metrics.
     pub fn name(self) -> &'static str {
         self.into()
     }

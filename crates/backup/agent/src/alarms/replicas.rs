@@ -49,20 +49,20 @@ pub(crate) struct ReplicaFailure {
 /// The state of a replica. Values are `None` until this process has copied to it.
 #[derive(Debug, Clone, Serialize)]
 pub struct ReplicaStatus {
-    /// Its name in the configuration.
+    /// The replica's name in the configuration.
     pub name: String,
     pub address: String,
-    /// It has everything that the archive had this long ago.
+    /// The replica has everything that the archive had this long ago.
     pub behind_ms: Option<u64>,
     /// The newest revision of its current timeline that can be restored from it.
     pub recoverable_revision: Option<Revision>,
     /// The period of inserts and deletes that a restore from it would lose.
     pub rows_rpo_ms: Option<u64>,
-    /// The same for the metadata.
+    /// The period of changes of the metadata that a restore from the replica would lose.
     pub metadata_rpo_ms: Option<u64>,
-    /// Its last verification.
+    /// The replica's last verification.
     pub verified_at_ms: Option<UnixMillis>,
-    /// Its files that are known to be damaged.
+    /// The replica's files that are known to be damaged.
     pub damaged_files: u64,
     /// Bytes that this process has copied to it.
     pub copied_bytes: u64,

@@ -70,7 +70,7 @@ pub enum AgentState {
 
 #[derive(Debug, Clone, Serialize)]
 pub struct ReplicaCopy {
-    /// Its name in the configuration.
+    /// The replica's name in the configuration.
     pub name: String,
     pub address: String,
     /// How far it is behind the archive; `None` if that is not known.
@@ -93,7 +93,7 @@ pub struct Summary {
     pub lines: Vec<Line>,
     /// The period of inserts and deletes that a restore would lose; `None` if that is not known.
     pub rows_rpo_ms: Option<u64>,
-    /// The same for the metadata.
+    /// The period of changes of the metadata that a restore would lose.
     pub metadata_rpo_ms: Option<u64>,
     /// How far back the archive goes.
     pub reach: Option<Reach>,
@@ -117,7 +117,7 @@ pub struct ShownFinding {
     pub code: &'static str,
     /// The most important question that it answers.
     pub question: Question,
-    /// Its answer to that question.
+    /// The finding's answer to that question.
     pub answer: Answer,
     /// What it is about.
     pub subject: Subject,

@@ -47,7 +47,7 @@ pub struct MilvusReport {
 pub(super) struct RunningMilvus {
     pub(super) process: Group,
     pub(super) address: SocketAddr,
-    /// Its environment, for the user's command.
+    /// The Milvus process's environment, for the user's command.
     pub(super) variables: Vec<(String, String)>,
 }
 

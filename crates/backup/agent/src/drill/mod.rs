@@ -61,7 +61,7 @@ const QUEUE: &str = "rocksmq";
 pub struct DrillRequest {
     /// The point in time.
     pub point: RequestedPoint,
-    /// Whether that stands for the newest point in time, although it may name a revision.
+    /// Whether the point stands for the newest point in time, although it may name a revision.
     pub is_of_newest: bool,
     /// The limits by which a drill of the newest point in time also assesses the backup.
     pub limits: Limits,
@@ -167,7 +167,7 @@ impl Drill<'_> {
         Ok(())
     }
 
-    /// The same on an opened point in time, with a Milvus.
+    /// Like `run`, but on an opened point in time, with a Milvus.
     async fn run_with_milvus(&self, command: &MilvusCommand, report: &mut DrillReport) -> Result<(), AgentError> {
         let mut archive = self.archive.clone();
         self.scratch.path().clone_into(&mut archive.scratch);

@@ -27,7 +27,7 @@ pub(super) struct NeededObjects {
     files: HeldFiles,
     count: u64,
     entries: Box<dyn Iterator<Item = Entry>>,
-    /// The same entries, to take the sample from.
+    /// The entries of the needed objects, to take the sample from.
     sampled: Box<dyn Iterator<Item = Entry>>,
 }
 

@@ -39,7 +39,7 @@ pub struct DrillReport {
     pub lacks_key: bool,
     /// The restored revision.
     pub revision: Option<Revision>,
-    /// Its time.
+    /// The point's time.
     pub at_ms: Option<UnixMillis>,
     /// The record of the full snapshot that was used.
     pub full: Option<Seq>,
@@ -47,7 +47,7 @@ pub struct DrillReport {
     pub rows_rpo_ms: Option<u64>,
     /// RPO of the metadata in milliseconds: how far it lagged behind the source during the drill.
     pub rpo_ms: Option<u64>,
-    /// Both, with the collections that were not flushed.
+    /// The RPO of metadata and rows, with the collections that were not flushed.
     pub rpo: Option<Rpo>,
     /// The writes that were replayed from the row log.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -88,9 +88,9 @@ pub struct DrillReport {
 /// Result of the user's command.
 #[derive(Debug, Clone, Serialize)]
 pub struct CommandReport {
-    /// Its exit code; `None` if it was killed.
+    /// The command's exit code; `None` if it was killed.
     pub code: Option<i32>,
-    /// Its duration in milliseconds.
+    /// The command's duration in milliseconds.
     pub took_ms: u64,
     /// The end of its output.
     pub output: String,

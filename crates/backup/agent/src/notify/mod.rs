@@ -115,7 +115,7 @@ impl Notifications {
         self.enqueue(&Notice { alarm, subject, ..Notice::new(event, severity, text, self.archive.clone()) });
     }
 
-    /// The same for a result of a job that no alarm reports.
+    /// Like `send`, for a result of a job that no alarm reports.
     pub(crate) fn send_of_job(&self, event: &'static str, severity: Severity, text: String, job: &str) {
         self.enqueue(&Notice { subject: job.to_owned(), ..Notice::new(event, severity, text, self.archive.clone()) });
     }

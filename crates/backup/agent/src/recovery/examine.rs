@@ -348,7 +348,7 @@ fn choose_prefix<'p>(
     rebuilt.filter(|_| target.is_some_and(|queue| queue.kind() == QueueKind::Woodpecker)).or(archived)
 }
 
-/// That of a running Milvus, or else the oldest that can have written the keys.
+/// The release of a running Milvus, or else the oldest that can have written the keys.
 fn find_newest_release(plan: &RestorePlan) -> Option<String> {
     let all =
         plan.milvus.iter().flat_map(|milvus| milvus.versions.iter().cloned().chain([milvus.generation.to_string()]));

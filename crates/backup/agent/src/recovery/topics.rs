@@ -18,7 +18,7 @@ use crate::limits::{RECOVERY_CALL_LIMIT, RECOVERY_POLL};
 
 /// What follows the prefix in the names of the topics that have rows, before their number.
 const ROW_TOPIC: &str = "-rootcoord-dml_";
-/// The same for those in which Milvus 2.2 repeats deletes.
+/// Like `ROW_TOPIC`, for those in which Milvus 2.2 repeats deletes.
 const DELTA_TOPIC: &str = "-rootcoord-delta_";
 /// The endings of the others, which have only ticks and copies.
 const OTHER_TOPICS: [&str; 4] =
@@ -73,7 +73,7 @@ impl Topics<'_> {
         Ok(None)
     }
 
-    /// Their names, or why they must stay.
+    /// The topics' names, or why they must stay.
     async fn survey(&self, queue: &Queue) -> Result<Result<Vec<String>, String>> {
         let mut names = queue.list_topics().await?;
         names.retain(|name| self.is_own(name));

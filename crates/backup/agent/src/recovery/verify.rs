@@ -31,7 +31,7 @@ use crate::limits::{RECOVERY_CALL_LIMIT, RECOVERY_CHECKS_AT_ONCE, RECOVERY_FLUSH
 /// A collection with the rows that it must have.
 #[derive(Debug, Clone)]
 pub(super) struct Expected {
-    /// Its ID in Milvus.
+    /// The collection's ID in Milvus.
     pub id: i64,
     pub name: CollectionName,
     /// What Milvus was given.

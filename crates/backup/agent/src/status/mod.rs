@@ -115,11 +115,11 @@ pub struct LastDrill {
     pub full: Seq,
     /// The restored revision.
     pub revision: Revision,
-    /// Whether it succeeded.
+    /// Whether the drill succeeded.
     pub ok: bool,
     /// The RPO of the metadata; `None` if the drill failed before it was known.
     pub rpo_ms: Option<u64>,
-    /// The same for the RTO.
+    /// The RTO; `None` if the drill failed before it was measured.
     pub rto_ms: Option<u64>,
     /// What was checked, or what went wrong.
     pub detail: String,

@@ -196,7 +196,7 @@ impl Sample {
         self.objects_with(objects, "the object").await
     }
 
-    /// The same with contents that begin with this text.
+    /// Like `objects`, but with contents that begin with this text.
     pub(crate) async fn objects_with(&mut self, objects: &[(&str, i64, Option<i64>)], text: &str) -> Seq {
         let timeline = self.catalog.current().id;
         let lived_ms = self.catalog.lived_at(self.now);

@@ -47,7 +47,7 @@ struct Held {
     state: i32,
     logs: Vec<u64>,
     folder: Option<Folder>,
-    /// Its objects were collected; its keys may be deleted.
+    /// The segment's objects were collected; its keys may be deleted.
     collected: bool,
 }
 

@@ -244,7 +244,7 @@ async fn a_rebuild_selects_the_longest_log_and_has_rows_up_to_the_checkpoint() {
 }
 
 impl Aging {
-    /// It ends an hour ago if it gets `days` days.
+    /// The archive ends an hour ago if it gets `days` days.
     async fn open(days: i64) -> Self {
         let at = UnixMillis(UnixMillis::now().0 - (days * STEPS_PER_DAY + 6) * MERGE_SPAN_MS);
         let id = ArchiveId::new("old").unwrap();

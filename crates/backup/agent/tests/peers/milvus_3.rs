@@ -65,7 +65,7 @@ async fn write(milvus: &Bucket, files: &Files) {
     }
 }
 
-/// The same files below another root than `files`.
+/// These files below another root than `files`.
 fn move_to(root: &str, files: Files) -> Files {
     files.into_iter().map(|(path, content)| (path.replacen("files", root, 1), content)).collect()
 }

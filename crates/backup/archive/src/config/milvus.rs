@@ -158,7 +158,7 @@ impl MilvusSection {
         })
     }
 
-    /// Those of `address`, if it is set.
+    /// The host and the port of `address`, if that is set.
     pub fn host_and_port(&self) -> Option<(String, u16)> {
         self.api_address().ok().map(|address| (address.host, address.port))
     }

@@ -21,19 +21,20 @@ pub struct ChangeWarning {
 /// What a restore does with a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChangeOutcome {
-    /// It was unfinished, and its keys are those of this revision.
+    /// The change was unfinished, and its keys are those of this revision.
     TakenBack(Revision),
-    /// It was unfinished, and the archive lacks the revision before it.
+    /// The change was unfinished, and the archive lacks the revision before it.
     HalfDone,
-    /// It has been unfinished since after this revision, and stays so for the sake of the rows that were flushed since.
+    /// The change has been unfinished since after this revision, and stays so for the sake of the rows that were flushed
+    /// since.
     Overtaken(Revision),
-    /// It was unfinished, and has no steps to take back.
+    /// The change was unfinished, and has no steps to take back.
     Unconfirmed,
-    /// It followed the revision at this time, and the replay removes its rows.
+    /// The change followed the revision at this time, and the replay removes its rows.
     Applied(UnixMillis),
-    /// It followed the revision at this time, and is left out, with so many later inserts and deletes.
+    /// The change followed the revision at this time, and is left out, with so many later inserts and deletes.
     LeftOut(UnixMillis, u64),
-    /// It followed the revision at this time, in a queue that Milvus keeps.
+    /// The change followed the revision at this time, in a queue that Milvus keeps.
     InKeptQueue(UnixMillis),
 }
 

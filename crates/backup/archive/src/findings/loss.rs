@@ -23,7 +23,7 @@ pub enum Loss {
     Objects(IncompleteCollection),
     /// A Milvus in the same store.
     Instance {
-        /// Its `etcd.rootPath`.
+        /// The instance's `etcd.rootPath`.
         root: String,
         /// The number of its keys.
         key_count: u64,
@@ -34,12 +34,12 @@ pub enum Loss {
     Unflushed {
         /// The collection, and when they began.
         window: LostWindow,
-        /// Their period, in milliseconds.
+        /// The period of the writes, in milliseconds.
         behind_ms: u64,
     },
     /// Deletes that no checkpoint proves to be in the archive.
     Deletes {
-        /// Their period.
+        /// The period of the deletes.
         window: QueueWindow,
         /// Whether the old queue can belong to the point in time.
         may_keep_queue: bool,

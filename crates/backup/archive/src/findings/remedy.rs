@@ -99,12 +99,12 @@ pub enum Remedy {
 }
 
 impl Remedy {
-    /// Its words; `None` if they depend on the request, which only a `Renderer` knows.
+    /// The remedy's words; `None` if they depend on the request, which only a `Renderer` knows.
     pub fn words(&self) -> Option<String> {
         self.advice().map(|advice| advice.to_string())
     }
 
-    /// The same, with its commands as values.
+    /// Like `words`, but with its commands as values.
     pub fn advice(&self) -> Option<Advice> {
         Some(match self {
             Self::Step(step) | Self::EmptyQueue { advice: step } | Self::RepeatUndo(step) => {
@@ -145,7 +145,7 @@ impl From<Advice> for Remedy {
 /// A restore of the objects that exist.
 #[derive(Debug, Clone, Copy)]
 pub struct PartialRestore {
-    /// Its point in time.
+    /// The restore's point in time.
     pub point: RequestedPoint,
     pub revision: Revision,
     /// Whether the target bucket has objects already.
@@ -155,7 +155,7 @@ pub struct PartialRestore {
 /// Which objects of a point in time the archive has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ArchivedShare {
-    /// It keeps only metadata.
+    /// The archive keeps only metadata.
     Nothing,
     /// Some are missing.
     Part,
@@ -165,7 +165,7 @@ pub enum ArchivedShare {
 /// How a restored partition can take the place of an existing one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PartitionSwap {
-    /// It should not: it is incomplete.
+    /// The partition should not: it is incomplete.
     Never,
     /// After the user has dropped the existing one.
     AfterDrop,

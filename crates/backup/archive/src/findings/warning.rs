@@ -70,7 +70,7 @@ pub enum Warning {
     Queue(QueueWarning),
     /// About the replayed writes.
     Rows(RowWarning),
-    /// The same, for these collections.
+    /// About the replayed writes of these collections.
     RowsOf(String, RowWarning),
     /// About a collection that is restored by itself.
     Collection(CollectionName, CollectionWarning),
@@ -101,27 +101,27 @@ pub enum ObjectDoubt {
 /// A warning about the queue that Milvus had.
 #[derive(Debug, Clone)]
 pub enum QueueWarning {
-    /// Its writes cannot be rescued. `is_absent` says that its folder does not exist.
+    /// The old queue's writes cannot be rescued. `is_absent` says that its folder does not exist.
     Unreadable { queue: QueueConfig, error: Error, is_absent: bool },
-    /// Its writes are rescued, but those to these collections only up to this time for certain.
+    /// The old queue's writes are rescued, but those to these collections only up to this time for certain.
     PartlyRead { queue: QueueConfig, collections: Vec<String>, until_ms: UnixMillis, error: Error },
-    /// Its writes are rescued, but the channels of collections that the archive does not know cannot be read.
+    /// The old queue's writes are rescued, but the channels of collections that the archive does not know cannot be read.
     LaterCollectionsUnchecked { queue: QueueConfig, error: Error },
-    /// It does not continue the archive, and has writes up to this time.
+    /// The old queue does not continue the archive, and has writes up to this time.
     HasLaterWrites { queue: QueueConfig, until_ms: UnixMillis },
-    /// It has so many rows of collections that were created after this time.
+    /// The old queue has so many rows of collections that were created after this time.
     HasLaterCollections { rows: u64, since_ms: UnixMillis },
     /// An earlier restore has rebuilt it, and no backup has seen it since.
     RebuiltBefore,
-    /// It is kept, although it is newer than the point in time.
+    /// The old queue is kept, although it is newer than the point in time.
     KeptButNewer,
-    /// It is kept, and has inserts into these collections twice.
+    /// The old queue is kept, and has inserts into these collections twice.
     KeptWithResends { collections: Vec<String> },
-    /// It is kept, but cannot be examined.
+    /// The old queue is kept, but cannot be examined.
     KeptUnchecked { cause: String },
     /// Woodpecker's keys are kept, but the bucket lacks its files.
     KeptWithoutFiles,
-    /// It is kept, but may drop its messages before Milvus has read them. The command prevents that.
+    /// The old queue is kept, but may drop its messages before Milvus has read them. The command prevents that.
     KeptWithShortRetention { command: String },
     /// Milvus may look for the rebuilt topics in this queue instead.
     NamespaceMayBeIgnored { default: QueueConfig },
@@ -175,9 +175,9 @@ pub enum RowWarning {
 /// A warning about one collection. A `partition` is the only part of it that is restored.
 #[derive(Debug, Clone)]
 pub enum CollectionWarning {
-    /// Its key was deleted in etcd, without a drop.
+    /// The collection's key was deleted in etcd, without a drop.
     KeyDeleted { partition: Option<String>, at_ms: UnixMillis },
-    /// It was dropped within a gap of the change log.
+    /// The collection was dropped within a gap of the change log.
     DroppedInGap { partition: Option<String>, from_ms: UnixMillis, to_ms: UnixMillis },
     /// The archive ends at this time, before its drop.
     DropNotArchived { partition: Option<String>, until_ms: UnixMillis },
@@ -189,9 +189,9 @@ pub enum CollectionWarning {
     Incomplete { revision: Revision, causes: Vec<String>, rows: u64, deletes: u64 },
     /// Milvus had not finished restoring one of its own snapshots into it.
     SnapshotRestoreUnfinished,
-    /// Its rows expire after so many milliseconds.
+    /// The collection's rows expire after so many milliseconds.
     Expires(u64),
-    /// Its rows expire at the times in this field.
+    /// The collection's rows expire at the times in this field.
     ExpiresByField(String),
     /// At least so many rows have the primary key of another.
     RepeatedKeys(u64),
@@ -199,7 +199,7 @@ pub enum CollectionWarning {
     Unflushed(u64),
     /// The row log lacks its channels.
     Unread,
-    /// Its messages cannot be turned into binlogs, for this reason.
+    /// The collection's messages cannot be turned into binlogs, for this reason.
     Unconvertible(String),
     /// So many rows need a schema that this revision does not have.
     LaterSchema { rows: u64, revision: Revision },
@@ -213,6 +213,6 @@ pub enum CollectionWarning {
     /// Only Eyrie can restore its export.
     LacksTermVectors,
 
-    /// The same, because it has segments of storage version 3.
+    /// Only Eyrie can restore the collection's export, because it has segments of storage version 3.
     NeedsConversion,
 }

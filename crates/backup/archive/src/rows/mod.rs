@@ -32,7 +32,7 @@ use crate::{Error, Result};
 /// Messages that are stored together.
 #[derive(Debug, Default)]
 pub struct Part {
-    /// Its number in the row log.
+    /// The part's number in the row log.
     pub number: u64,
     /// As in [`RowFile`].
     pub oldest_ms: UnixMillis,

@@ -64,9 +64,9 @@ pub struct Writer {
     me: WriterId,
     /// Why no further writes are made: another writer's record was found.
     fenced: Option<Error>,
-    /// Whether it was told to take over from an active writer.
+    /// Whether the writer was told to take over from an active writer.
     displaces: bool,
-    /// Whether it moves old entries into history files, and keeps only their summaries in memory.
+    /// Whether the writer moves old entries into history files, and keeps only their summaries in memory.
     closes_history: bool,
     pin: Option<PinFile>,
     pinned_at: Option<Instant>,

@@ -24,7 +24,7 @@ pub fn attach(identities: &Identities, bucket: &Bucket) -> Identities {
     attach_shared(identities, bucket, SharedReading::default())
 }
 
-/// The same, with the rings of a catalog that was read already.
+/// Like `attach`, but with the rings of a catalog that was read already.
 pub(crate) fn attach_shared(identities: &Identities, bucket: &Bucket, shared: SharedReading) -> Identities {
     let bucket = bucket.clone();
     identities.with_rings(move || {

@@ -43,12 +43,12 @@ impl PackWriter {
         self.id
     }
 
-    /// Whether it has no object.
+    /// Whether the pack has no object.
     pub fn is_empty(&self) -> bool {
         self.contents.is_empty()
     }
 
-    /// Whether it should be stored now.
+    /// Whether the pack should be stored now.
     pub fn is_full(&self) -> bool {
         self.bytes.len() >= PACK_LEN || self.contents.len() >= PACK_OBJECTS_MAX
     }
@@ -119,7 +119,7 @@ pub(crate) async fn read_contents(bucket: &Bucket, id: PackId, len: u64) -> Resu
     decode_contents(id, &read_end(contents_len + TRAILER_LEN).await?)
 }
 
-/// The same from the bytes of a pack, or from their end.
+/// Like `read_contents`, but from the bytes of a pack, or from their end.
 ///
 /// # Errors
 /// [`ErrorKind::Damaged`].

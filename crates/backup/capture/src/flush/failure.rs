@@ -42,7 +42,7 @@ pub struct Failure {
 pub struct Trouble {
     /// The affected collections.
     pub collections: Vec<Collection>,
-    /// That of the first one.
+    /// The failure of the first affected collection.
     pub failure: Failure,
 }
 
@@ -66,7 +66,7 @@ impl Trouble {
         Some(Self { collections: collections.collect(), failure: failure.clone() })
     }
 
-    /// The same with IDs only, as the other alarms about an encrypted archive have them.
+    /// This trouble with IDs only, as the other alarms about an encrypted archive have them.
     pub fn without_names(mut self) -> Self {
         for collection in &mut self.collections {
             collection.name = None;

@@ -25,7 +25,7 @@ use crate::tail::run::{RunSummary, Until};
 pub struct FlushReport {
     /// The collections at the start.
     pub collections: u64,
-    /// Those whose flush Milvus has accepted.
+    /// The collections whose flush Milvus has accepted.
     pub flushed: u64,
     /// `None` only if the archive has all inserts and deletes from before the start.
     pub problem: Option<FlushProblem>,

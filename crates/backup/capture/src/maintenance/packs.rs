@@ -33,7 +33,7 @@ pub(super) fn bytes_of<'a>(pack: &'a [u8], stored: &Stored) -> Option<&'a [u8]> 
     pack.get(usize::try_from(start_of(stored)).ok()?..usize::try_from(end_of(stored)).ok()?)
 }
 
-/// The same, if they have the recorded hash.
+/// The bytes at an object's place, if they have the recorded hash.
 pub(super) fn intact_bytes<'a>(pack: &'a [u8], stored: &Stored) -> Option<&'a [u8]> {
     bytes_of(pack, stored).filter(|bytes| stored.hash.matches(bytes))
 }

@@ -335,7 +335,7 @@ fn describe(source: SourcePath, kind: HashKind, content: Written, stored: Stored
     Entry { source, len, hash, content_sha256: None, crc32c, blocks, stored, lived_ms, uses: Vec::new(), proof: None }
 }
 
-/// The same, if it is stored as it is under `path`.
+/// Like `describe`, but if it is stored as it is under `path`.
 fn describe_unencoded(source: SourcePath, kind: HashKind, content: Written, path: StoredPath) -> Entry {
     let stored = Stored { path, len: content.len, hash: FileHash::new(kind, content.hash), locked_until_ms: None };
     describe(source, kind, content, stored)

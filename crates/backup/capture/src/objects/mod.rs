@@ -93,7 +93,7 @@ pub struct Mirror {
     full_listings: FullListings,
     /// Why no object was found, once determined.
     why_none: Option<String>,
-    /// Whether it was reported that the temporary file of the tables can't be written.
+    /// Whether the failure to write the temporary file of the tables was reported.
     has_table_trouble: bool,
 }
 
@@ -108,7 +108,7 @@ enum Finished {
     Listing(Result<PagedSet<String>>),
     /// All objects of the source, and how long it took to list them.
     FullListing(Result<FullListing>, Duration),
-    /// The same, in search of objects that were not found.
+    /// Like `FullListing`, but in search of objects that were not found.
     Search(Result<FullListing>, Duration),
     Receipts(Result<Box<Adoptable>>),
     ReceiptsRemoved,

@@ -55,7 +55,7 @@ impl Follower {
         self.activity.has_messages || is_awaited || has_new_needs || is_old
     }
 
-    /// Those of these channels whose logs no longer have the block that was read last.
+    /// The channels whose logs no longer have the block that was read last.
     async fn list_changed_logs(&mut self, indexes: &[usize]) -> Result<Vec<usize>, Failure> {
         let mut checks = Vec::new();
         for (mark, kind) in self.list_marks(indexes) {

@@ -67,7 +67,7 @@ pub(crate) struct Links {
 /// Reads the queue of one Milvus for one timeline.
 pub(crate) struct Follower {
     backup: BackupJob,
-    /// That of `milvus.queue`. Milvus may have switched to another.
+    /// The settings of `milvus.queue`. Milvus may have switched to another.
     config: QueueConfig,
     roots: Roots,
     timeline: TimelineId,
@@ -76,7 +76,7 @@ pub(crate) struct Follower {
     idle_mark_every: Duration,
     /// The time between two rounds.
     interval: Duration,
-    /// That of the last round.
+    /// The activity of the last round.
     activity: Activity,
     /// When a round last had no idle channel that was not confirmed.
     confirmed_at: Instant,

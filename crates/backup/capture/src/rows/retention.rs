@@ -62,7 +62,7 @@ impl QueueRetention {
         Ok(retention.map(|retention| Self { queue: settings, retention }))
     }
 
-    /// Whether it is unknown, or too short for an ordinary outage of the backup.
+    /// Whether the retention is unknown, or too short for an ordinary outage of the backup.
     pub fn is_risky(&self) -> bool {
         self.retention.as_ref().map_or(true, |retention| retention.is_short())
     }

@@ -424,7 +424,7 @@ pub(crate) fn check_encryption(backup: &BackupJob, catalog: &Catalog) -> Result<
     )))
 }
 
-/// The same for the copies of shards, which no record describes yet.
+/// Like `check_encryption`, for the copies of shards, which no record describes yet.
 pub(crate) async fn check_encryption_of_shards(backup: &BackupJob) -> Result<()> {
     if backup.config.allow_unencrypted {
         return Ok(());

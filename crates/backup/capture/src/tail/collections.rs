@@ -31,7 +31,7 @@ pub(super) struct Collections {
     pub(super) created: BTreeMap<Bytes, Bytes>,
     /// Decreases of their number that no record has yet.
     peaks: Vec<CollectionPeak>,
-    /// Those whose keys were deleted without a drop, and whether Milvus has written to each since.
+    /// The collections whose keys were deleted without a drop, and whether Milvus has written to each since.
     deleted: BTreeMap<CollectionId, bool>,
     /// Faults of segments, and their ends, which no record may have yet.
     pub(super) faults: Vec<SegmentFault>,

@@ -47,7 +47,7 @@ pub(super) enum TailCommand {
 /// Expiries that have not started yet.
 #[derive(Default)]
 pub(super) struct QueuedExpiries {
-    /// They wait for the deletions of an earlier one.
+    /// The expiries wait for the deletions of an earlier one.
     requested: VecDeque<(Box<Survey>, oneshot::Sender<Result<ExpiryResult>>)>,
     /// When the files that merges have replaced are deleted next.
     cleanup_at: Option<Instant>,

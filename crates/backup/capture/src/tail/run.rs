@@ -98,7 +98,7 @@ impl BackupJob {
         self.run_with(until, options, None, &mut stop.boxed()).await
     }
 
-    /// The same, and executes commands. With [`Until::CaughtUp`], the run lasts until all handles are dropped, and
+    /// Like `run`, and executes commands. With [`Until::CaughtUp`], the run lasts until all handles are dropped, and
     /// everything that it has received by then is recoverable.
     ///
     /// # Errors

@@ -7,7 +7,7 @@ use crate::limits::{SILENCE_AT_FIRST_MAX, SILENCE_LATER_MAX, SILENCE_LOG_INTERVA
 /// How long the source has not responded, and what was reported.
 #[derive(Debug, Default)]
 pub(super) struct UnresponsiveSource {
-    /// Whether it has responded in this run.
+    /// Whether the source has responded in this run.
     has_responded: bool,
     since: Option<Instant>,
     cause: String,

@@ -27,7 +27,7 @@ pub(super) struct HistoricalWatches {
 #[derive(Debug)]
 struct WatchedRange {
     assembler: Assembler,
-    /// Its last revision.
+    /// The range's last revision.
     end: Revision,
     revisions: Vec<RevisionChanges>,
 }

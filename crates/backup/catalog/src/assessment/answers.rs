@@ -79,7 +79,7 @@ impl Answer {
         }
     }
 
-    /// Its name in text, JSON and metrics.
+    /// The answer's name in text, JSON and metrics.
     pub fn name(self) -> &'static str {
         self.into()
     }
@@ -95,7 +95,7 @@ impl Answers {
         }
     }
 
-    /// The same answers, with unknown in place of yes for the questions that `judge` does not ask.
+    /// These answers, with unknown in place of yes for the questions that `judge` does not ask.
     #[must_use]
     pub fn examined_by(self, judge: Judge) -> Self {
         let limit = |question| match judge.questions().contains(&question) {

@@ -24,7 +24,7 @@ impl Evidence {
         Self::of_catalog(&reading.catalog, &reading.damage)
     }
 
-    /// The same for a catalog whose records have this damage.
+    /// Like `of`, for a catalog whose records have this damage.
     pub fn of_catalog(catalog: &Catalog, damage: &[Damage]) -> Self {
         let protection = catalog.protection();
         let mut findings: Vec<Finding> = damage.iter().cloned().map(Finding::CatalogDamaged).collect();

@@ -58,7 +58,7 @@ pub enum Finding {
     MilvusSilent(String),
     /// A replica does not have what the archive has.
     Replica {
-        /// Its name in the configuration.
+        /// The replica's name in the configuration.
         name: String,
         /// What is wrong.
         fault: ReplicaFault,
@@ -101,7 +101,7 @@ pub enum Finding {
 pub struct DamagedFiles {
     /// Whether the newest point in time, the catalog or the object index may be affected. Such damage sorts last.
     pub affects_newest: bool,
-    /// Their number. After a lookup, there may be many more.
+    /// The number of damaged files. After a lookup, there may be many more.
     pub count: u64,
     /// One of them, and what is wrong with it.
     pub example: String,
@@ -125,13 +125,13 @@ impl fmt::Display for DamagedFiles {
 /// What is wrong with a replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReplicaFault {
-    /// It cannot be read, for this cause.
+    /// The replica cannot be read, for this cause.
     Unreadable(String),
-    /// It has no complete point in time, or one that is this much older than the archive's.
+    /// The replica has no complete point in time, or one that is this much older than the archive's.
     Behind(Option<u64>),
-    /// It has damaged or missing files, such as this one.
+    /// The replica has damaged or missing files, such as this one.
     Damaged(String),
-    /// Its address has an archive that is not a copy of this one.
+    /// The replica's address has an archive that is not a copy of this one.
     OtherArchive,
 }
 
@@ -142,17 +142,17 @@ pub enum StoreFault {
     NotConfigured,
     /// There is no catalog to compare it with.
     NotCompared,
-    /// It cannot be read, for this cause.
+    /// The store cannot be read, for this cause.
     Unreadable(String),
-    /// It was restored, and the archive knows nothing of the result yet.
+    /// The store was restored, and the archive knows nothing of the result yet.
     RestoreNotFollowed,
     /// Milvus was restored, but this store is not the restored one.
     NotTheRestored,
-    /// It has an earlier revision than the archive.
+    /// The store has an earlier revision than the archive.
     Older,
-    /// It has another history than the archive, as this text says.
+    /// The store has another history than the archive, as this text says.
     Replaced(String),
-    /// It has this critical problem of its own, such as a full disk.
+    /// The store has this critical problem of its own, such as a full disk.
     Unhealthy(String),
 }
 
@@ -173,7 +173,7 @@ pub enum Subject {
         revision: Revision,
     },
     Replica {
-        /// Its name in the configuration.
+        /// The replica's name in the configuration.
         name: String,
     },
     /// Milvus's metadata store.
@@ -246,7 +246,7 @@ impl Finding {
         self.effects()[0]
     }
 
-    /// Whether it answers one of the questions of `judge`.
+    /// Whether the finding answers one of the questions of `judge`.
     pub fn concerns(&self, judge: Judge) -> bool {
         self.effects().iter().any(|(question, _)| judge.questions().contains(question))
     }
@@ -296,7 +296,7 @@ impl Finding {
         }
     }
 
-    /// Whether it only waits until a restored Milvus has started.
+    /// Whether the finding only waits until a restored Milvus has started.
     pub fn is_waiting(&self) -> bool {
         matches!(self, Self::WritesUnconfirmed(check) if check.state == CheckState::Waiting)
     }

@@ -26,7 +26,7 @@ use crate::verdict::{Completeness, Protection};
 pub struct Limits {
     /// The period of changes that a restore may lose. `None` for a command that judges only what the archive has.
     pub max_age_ms: Option<u64>,
-    /// The same for the writes that no checkpoint of Milvus proves to be archived.
+    /// Like `max_age_ms`, for the writes that no checkpoint of Milvus proves to be archived.
     pub max_row_age: Option<Period>,
     /// Whether a large loss at the source is accepted in advance.
     pub accepts_loss: bool,

@@ -36,7 +36,7 @@ impl Catalog {
     }
 }
 
-/// Whether it was written in the place of the original.
+/// Whether the first record was written in the place of the original.
 pub(super) fn is_replacement(record: &Record) -> bool {
     matches!(&record.what, RecordBody::Opened(opened) if opened.program.as_deref() == Some(REPLACEMENT))
 }

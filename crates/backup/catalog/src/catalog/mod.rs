@@ -160,13 +160,13 @@ fn is_first_format(format: &u32) -> bool {
 pub struct Piece {
     /// The stored file.
     pub stored: Stored,
-    /// Whether it removes objects from the index.
+    /// Whether the index file removes objects from the index.
     pub removes: bool,
     /// Number of objects in it.
     pub objects: u64,
-    /// Their total size at the source in bytes.
+    /// The total size of the objects at the source in bytes.
     pub bytes: u64,
-    /// Their total stored size in bytes.
+    /// The total stored size of the objects in bytes.
     pub stored_bytes: u64,
     /// Set if it has replaced some index files, but not the oldest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -218,7 +218,7 @@ impl PendingDeletion {
 /// An event with its record and time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Past<T> {
-    /// Its record.
+    /// The entry's record.
     pub seq: Seq,
     /// Time of the record, by the writer's clock.
     pub at_ms: UnixMillis,
@@ -231,9 +231,9 @@ pub struct Past<T> {
 pub struct Totals {
     /// Number of objects.
     pub objects: u64,
-    /// Their total size at the source in bytes.
+    /// The total size of the objects at the source in bytes.
     pub bytes: u64,
-    /// Their total stored size in bytes.
+    /// The total stored size of the objects in bytes.
     pub stored_bytes: u64,
 }
 

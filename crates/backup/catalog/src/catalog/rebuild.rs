@@ -28,7 +28,7 @@ pub struct Remains {
     pub last_record: Seq,
     /// Keys that together read all files.
     pub keys: Vec<String>,
-    /// Those of them for which new files are encrypted.
+    /// The keys for which new files are encrypted.
     pub sealed_to: Vec<String>,
     /// The source of timelines that `checkpoint` does not have.
     pub source: Source,
@@ -46,7 +46,7 @@ pub struct Remains {
 #[derive(Debug, Clone)]
 pub struct FoundSegment {
     pub timeline: TimelineId,
-    /// Its description.
+    /// The segment's description.
     pub segment: Segment,
     /// The hash by which it refers to the segment before.
     pub previous: Sha256,

@@ -210,7 +210,7 @@ fn describe_missing(from: Seq, to: Seq) -> String {
 }
 
 impl Damage {
-    /// Whether it is about a checkpoint, and not about a record.
+    /// Whether the damage is about a checkpoint, and not about a record.
     pub fn is_of_checkpoint(&self) -> bool {
         matches!(self, Self::Checkpoint { .. })
     }

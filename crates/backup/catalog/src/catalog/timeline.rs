@@ -52,10 +52,10 @@ pub struct Timeline {
     /// The segments that Milvus has stored wrongly, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub segment_faults: Vec<SegmentFault>,
-    /// Those that the user has acknowledged.
+    /// The segment faults that the user has acknowledged.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub accepted_faults: Vec<SegmentFault>,
-    /// Those that Milvus has mended. Some revisions still have them.
+    /// The segment faults that Milvus has mended. Some revisions still have them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mended_faults: Vec<SegmentFault>,
     /// The checks of unflushed writes that are neither closed nor acknowledged.
@@ -75,7 +75,7 @@ pub struct Timeline {
 /// A full snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Full {
-    /// Its record.
+    /// The snapshot's record.
     pub seq: Seq,
     /// The content of the record.
     pub taken: FullTaken,
@@ -100,7 +100,7 @@ pub struct VerifiedMark {
 /// A change-log segment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TailPiece {
-    /// Its record.
+    /// The segment's record.
     pub seq: Seq,
     /// The content of the record.
     pub segment: Segment,
@@ -140,7 +140,7 @@ impl Timeline {
     pub fn chain(&self, full: &Full) -> impl Iterator<Item = &TailPiece> {
         self.chain_after(full.taken.revision)
     }
-    /// The same for the state at a revision.
+    /// Like `chain`, for the state at a revision.
     pub fn chain_after(&self, revision: Revision) -> impl Iterator<Item = &TailPiece> {
         let mut next = revision.next();
         let from = self.tail.range(..=next).next_back().map_or(next, |(first, _)| *first);

@@ -22,7 +22,7 @@ pub struct Part {
     pub first: SourcePath,
     /// The path of its last line.
     pub last: SourcePath,
-    /// Its file.
+    /// The part's file.
     pub stored: Stored,
 }
 

@@ -45,7 +45,7 @@ impl Index {
         self.paths.values().flatten()
     }
 
-    /// The same without what no restore uses; see [`Entry::keep_chosen`].
+    /// Like `entries`, but without what no restore uses; see [`Entry::keep_chosen`].
     pub fn chosen_entries(&self) -> impl Iterator<Item = Entry> + Send {
         self.paths.values().flat_map(|versions| Entry::keep_chosen(versions.into_vec()))
     }

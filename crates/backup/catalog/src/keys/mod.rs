@@ -16,7 +16,7 @@ use crate::{Catalog, Fault, Sha256};
 /// Private keys, encrypted for other keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyRing {
-    /// Its recipients.
+    /// The ring's recipients.
     pub sealed_to: Vec<String>,
     /// The public keys of the private keys in it.
     pub holds: Vec<String>,
@@ -49,7 +49,7 @@ pub struct KeysChanged {
 pub struct Exposure {
     /// The removed key.
     pub removed: String,
-    /// The same key, or one that it knows.
+    /// The removed key itself, or a key that it knows.
     pub recipient: String,
 }
 
@@ -60,9 +60,9 @@ pub struct KeyAccess {
     pub key: String,
     /// Whether new files are encrypted for it.
     pub is_recipient: bool,
-    /// Whether it was removed.
+    /// Whether the key was removed.
     pub is_removed: bool,
-    /// Whether it can read new files, also through a ring.
+    /// Whether the key can read new files, also through a ring.
     pub reads_new_files: bool,
     /// The other keys whose private keys it has through rings.
     pub knows: Vec<String>,

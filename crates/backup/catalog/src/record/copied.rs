@@ -46,13 +46,13 @@ pub struct Commit {
 /// A state of the origin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
-    /// Its newest record.
+    /// The origin's newest record.
     pub head: Link,
     /// The time of that record.
     pub at_ms: UnixMillis,
-    /// Its age.
+    /// The origin's age.
     pub lived_ms: LivedMillis,
-    /// Its current timeline.
+    /// The origin's current timeline.
     pub timeline: TimelineId,
     /// Files that it gets later have this number or a higher one.
     pub next_item: Seq,
@@ -89,7 +89,7 @@ pub enum CopiedItem {
     /// A file of a row log. It replaces those whose parts it has.
     RowFile {
         timeline: TimelineId,
-        /// Its log, by its beginning.
+        /// The file's log, by its beginning.
         log: UnixMillis,
         /// The origin's entry.
         file: RowLogFile,
@@ -100,7 +100,7 @@ pub enum CopiedItem {
         /// The range, and what it lacks.
         hole: Hole,
     },
-    /// Such ranges no longer apply.
+    /// The recorded ranges with missing objects no longer apply.
     HolesWithdrawn {
         timeline: TimelineId,
         /// The replica's records of them.

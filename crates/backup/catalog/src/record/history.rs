@@ -12,7 +12,7 @@ use crate::rows::RowLogFile;
 pub struct HistoryClosed {
     /// The timeline of the entries.
     pub timeline: TimelineId,
-    /// Their number.
+    /// The number of entries.
     pub entries: usize,
     /// The stored size of the files that they describe.
     pub stored_bytes: u64,

@@ -30,9 +30,9 @@ pub struct StoredSetup {
     /// The hash of the text without what the backup has observed of its machine, if that is another.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings_sha256: Option<Sha256>,
-    /// Whether they are compressed.
+    /// Whether the settings are compressed.
     pub zstd: bool,
-    /// Whether they are encrypted.
+    /// Whether the settings are encrypted.
     pub age: bool,
     /// The stored bytes.
     pub content: Inline,

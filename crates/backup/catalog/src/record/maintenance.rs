@@ -73,7 +73,7 @@ impl Verified {
 /// A file that does not match its record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DamagedFile {
-    /// Its path in the archive.
+    /// The file's path in the archive.
     pub path: StoredPath,
     /// The damage, as text.
     pub what: String,
@@ -144,7 +144,7 @@ pub struct ComparisonTurn {
 }
 
 impl Drilled {
-    /// Whether it has tested the newest point in time. Records of earlier releases are taken to have done so.
+    /// Whether the drill has tested the newest point in time. Records of earlier releases are taken to have done so.
     pub fn is_of_newest(&self) -> bool {
         self.scope.as_ref().is_none_or(|scope| scope.is_newest)
     }
@@ -159,7 +159,7 @@ impl Drilled {
         !self.is_of_newest() || self.checks().any(|check| check != DrillCheck::ReadData)
     }
 
-    /// Whether its result replaces that of a failed drill: it has the same subject, and has made the failed checks.
+    /// Whether the drill's result replaces that of a failed drill: it has the same subject, and has made the failed checks.
     pub(crate) fn repeats(&self, failed: &Self) -> bool {
         let point = |drill: &Self| (drill.scope.as_ref().map(|scope| scope.timeline), drill.revision);
         let is_same_subject = if failed.is_of_newest() { self.is_of_newest() } else { point(self) == point(failed) };
@@ -179,7 +179,7 @@ impl Drilled {
         (self.ok || self.rpo_ms > 0).then_some(self.rpo_ms)
     }
 
-    /// The same for the recovery time.
+    /// Like `measured_rpo_ms`, for the recovery time.
     pub fn measured_rto_ms(&self) -> Option<u64> {
         (self.ok || self.rto_ms > 0).then_some(self.rto_ms)
     }
@@ -225,9 +225,9 @@ pub struct ObjectsRemoved {
     pub list: Stored,
     /// Number of objects.
     pub objects: u64,
-    /// Their total size at the source in bytes.
+    /// The total size of the removed objects at the source in bytes.
     pub bytes: u64,
-    /// Their total stored size in bytes.
+    /// The total stored size of the removed objects in bytes.
     pub stored_bytes: u64,
 }
 

@@ -9,9 +9,9 @@ use crate::ids::{Revision, TimelineId, UnixMillis};
 /// A collection of Milvus.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Collection {
-    /// Its ID in Milvus.
+    /// The collection's ID in Milvus.
     pub id: i64,
-    /// Its name. Records are never encrypted, so those of an encrypted archive do not have it.
+    /// The collection's name. Records are never encrypted, so those of an encrypted archive do not have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
 }
@@ -30,8 +30,8 @@ impl fmt::Display for Collection {
 pub struct MilvusSummary {
     /// Number of collections, without those that a restore is importing or has replaced.
     pub collections: u64,
-    /// Their lowest IDs, sorted; at most [`COLLECTIONS_NAMED_MAX`](crate::limits::COLLECTIONS_NAMED_MAX). They show
-    /// whether two timelines have the same collections.
+    /// The collections' lowest IDs, sorted; at most [`COLLECTIONS_NAMED_MAX`](crate::limits::COLLECTIONS_NAMED_MAX). They
+    /// show whether two timelines have the same collections.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ids: Vec<i64>,
     /// Collections that may have writes only in the message queue, the longest period first; limited like `ids`.
@@ -71,7 +71,7 @@ pub struct Unflushed {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CollectionPeak {
     pub revision: Revision,
-    /// Its number of collections.
+    /// The peak's number of collections.
     pub collections: u64,
     /// Why it decreased; absent in the records of earlier releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -90,7 +90,7 @@ pub struct CollectionPeak {
 pub enum Decrease {
     /// Milvus has dropped it.
     Dropped,
-    /// Its key was deleted while it was in use.
+    /// The collection's key was deleted while it was in use.
     Deleted,
 }
 
@@ -107,7 +107,7 @@ pub struct SegmentFault {
     /// What is wrong.
     pub kind: SegmentFaultKind,
     pub collection: Collection,
-    /// Its ID in Milvus.
+    /// The segment's ID in Milvus.
     pub segment: i64,
     /// A revision shortly before the fault; absent if the backup has not seen one with all writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -130,9 +130,9 @@ pub struct SegmentFault {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SegmentFaultKind {
-    /// It has stored the same messages twice.
+    /// Milvus has stored the same messages twice.
     Doubled,
-    /// It has moved its checkpoint past inserts that it has not stored.
+    /// Milvus has moved its checkpoint past inserts that it has not stored.
     Skipped,
 }
 
@@ -178,7 +178,7 @@ impl fmt::Display for SegmentFault {
 pub struct Acknowledged {
     /// The timeline that the user has seen.
     pub timeline: TimelineId,
-    /// Its newest revision then.
+    /// The timeline's newest revision then.
     pub revision: Revision,
     /// The user accepts that the archive would be lost together with Milvus.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

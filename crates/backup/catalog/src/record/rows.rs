@@ -22,7 +22,7 @@ pub struct RowsCut {
 pub struct RowLogStart {
     /// When it began, by the writer's clock. Identifies it within its timeline.
     pub began_ms: UnixMillis,
-    /// It begins at the checkpoints of this revision, so it serves no earlier one.
+    /// The row log begins at the checkpoints of this revision, so it serves no earlier one.
     pub from: Revision,
     /// The type of the queue in which it began, as in Milvus's `mq.type`.
     pub queue: String,
@@ -47,9 +47,9 @@ pub struct RowFile {
     pub before_ms: UnixMillis,
     /// The time of the newest message in or before it.
     pub newest_ms: UnixMillis,
-    /// Whether its parts are encrypted.
+    /// Whether the file's parts are encrypted.
     pub is_encrypted: bool,
-    /// Its first bytes, which count the rows, and can be read without a key.
+    /// The file's first bytes, which count the rows, and can be read without a key.
     pub head: Plain,
     pub stored: Stored,
 }
@@ -93,18 +93,18 @@ pub struct RowMark {
 pub struct SwitchedQueue {
     /// The type that Milvus uses.
     pub queue: String,
-    /// That of `milvus.queue`.
+    /// The type of `milvus.queue`.
     pub configured: String,
 }
 
 /// See [`RowMark::unseen`]. Its times are by Milvus's clock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnseenRows {
-    /// Their physical channel.
+    /// The unseen rows' physical channel.
     pub channel: String,
     /// The ID of their segment.
     pub segment: i64,
-    /// Their number.
+    /// The number of unseen rows.
     pub count: u64,
     /// None of them is older.
     pub from_ms: UnixMillis,

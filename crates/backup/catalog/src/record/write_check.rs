@@ -24,14 +24,14 @@ pub struct WriteCheck {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "kind")]
 pub enum CheckedWrites {
-    /// Those that a restore has put there.
+    /// The writes that a restore has put there.
     Replay {
         /// The revision at which the restored store began. It identifies the receipt.
         first_revision: Revision,
         /// Whether the restore was from this archive, and no earlier timeline has followed its result.
         is_new: bool,
     },
-    /// Those of a row log that the queue does not continue.
+    /// The writes of a row log that the queue does not continue.
     EndedLog {
         /// The log, by [`RowLogStart::began_ms`](super::RowLogStart::began_ms).
         log: UnixMillis,
@@ -80,7 +80,7 @@ impl WriteCheck {
         Self { subject, state: CheckState::Waiting, point, missing: Vec::new() }
     }
 
-    /// Whether it is about the writes of a restore.
+    /// Whether the check is about the writes of a restore.
     pub fn is_of_restore(&self) -> bool {
         matches!(self.subject, CheckedWrites::Replay { .. })
     }

@@ -12,20 +12,20 @@ use crate::{
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectCopy {
-    /// Its name in the archive that is read.
+    /// The object's name in the archive that is read.
     pub from: StoredPath,
-    /// Its entry in the one that is written, without uses.
+    /// The object's entry in the one that is written, without uses.
     pub to: Entry,
 }
 
 /// Objects to copy, by how the target stores them.
 #[derive(Debug, Clone, Default)]
 pub struct ObjectCopies {
-    /// Those with a file of their own.
+    /// The objects with a file of their own.
     pub single: PagedList<ObjectCopy>,
-    /// Those in packs.
+    /// The objects in packs.
     pub packed: ByPack<ObjectCopy>,
-    /// Their stored size in bytes.
+    /// The stored size of the objects in bytes.
     pub bytes: u64,
 }
 
@@ -43,7 +43,7 @@ impl ObjectCopies {
         (self.single.len() + self.packed.len()) as u64
     }
 
-    /// Their names in the target.
+    /// The objects' names in the target.
     pub fn targets(&self) -> impl Iterator<Item = StoredPath> {
         self.single.iter().chain(self.packed.iter().map(|(_, copy)| copy)).map(|copy| copy.to.stored.path)
     }

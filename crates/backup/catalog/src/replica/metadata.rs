@@ -19,7 +19,7 @@ pub struct MetadataPlan {
     pub files: FileChanges,
     /// Damaged merged files that are left out, because the replica has all their parts.
     pub skipped: Vec<StoredPath>,
-    /// Those of which it has only the first parts. Every round tries them again.
+    /// The merged files of which it has only the first parts. Every round tries them again.
     pub lacking: Vec<StoredPath>,
     /// The revisions whose objects the replica needs after the round, with all future ones.
     pub kept: Vec<Kept>,

@@ -34,9 +34,9 @@ pub type Unusable = BTreeMap<StoredPath, String>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileCopy {
-    /// Its name in the origin.
+    /// The file's name in the origin.
     pub from: StoredPath,
-    /// Its name in the replica, its length and its hash.
+    /// The file's name in the replica, its length and its hash.
     pub to: Stored,
 }
 

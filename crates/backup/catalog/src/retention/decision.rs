@@ -29,9 +29,9 @@ impl Decision {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum KeepReason {
-    /// It belongs to the last verified chain.
+    /// The file belongs to the last verified chain.
     LastVerified,
-    /// It belongs to the newest chain.
+    /// The file belongs to the newest chain.
     Newest,
     /// The newest restorable point in time needs it, or the newest verified one.
     NewestRestorable,
@@ -43,9 +43,9 @@ pub enum KeepReason {
     NoneVerifiedSince,
     /// The source has lost most of its collections or keys since then.
     BeforeLoss,
-    /// It is one of the last `keep-last` verified full snapshots.
+    /// The file is one of the last `keep-last` verified full snapshots.
     KeepLast,
-    /// It is the newest of its slot.
+    /// The file is the newest of its slot.
     Rule {
         /// Length of the slot.
         every: Period,
@@ -56,11 +56,11 @@ pub enum KeepReason {
     TailBase,
     /// The kept change log will begin with it, when earlier revisions have expired.
     LaterTailBase,
-    /// It is within the period in which every revision is kept.
+    /// The file is within the period in which every revision is kept.
     TailWindow,
-    /// It connects a kept full snapshot with the kept change log.
+    /// The file connects a kept full snapshot with the kept change log.
     LeadsToTail,
-    /// It is younger than the minimum age.
+    /// The file is younger than the minimum age.
     Young,
     /// The store does not allow its deletion yet.
     Locked {
@@ -73,7 +73,7 @@ pub enum KeepReason {
     InUse,
     /// One record can't name more items.
     NextRun,
-    /// It has writes that Milvus had not flushed at a kept point in time.
+    /// The file has writes that Milvus had not flushed at a kept point in time.
     RowsOfKeptPoint,
 }
 
@@ -83,7 +83,7 @@ pub enum KeepReason {
 pub enum DeleteReason {
     /// No rule keeps a full snapshot of that age and slot.
     NoRule,
-    /// It is older than the kept change log.
+    /// The file is older than the kept change log.
     BeforeTail,
     /// No full snapshot precedes it, so it can't be restored.
     NoBase,

@@ -20,7 +20,7 @@ pub struct LockPass {
     /// The address of the archive, since a copy of its files has other locks.
     pub address: String,
     pub mode: String,
-    /// Their length.
+    /// The locks' length.
     pub days: u32,
     /// When the pass began.
     pub at_ms: UnixMillis,

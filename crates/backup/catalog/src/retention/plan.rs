@@ -54,9 +54,9 @@ pub struct PlannedItem {
     /// The item.
     #[serde(rename = "thing")]
     pub subject: RetainedItem,
-    /// Its stored size in bytes.
+    /// The item's stored size in bytes.
     pub bytes: u64,
-    /// Its age in milliseconds, based on the age of the archive.
+    /// The item's age in milliseconds, based on the age of the archive.
     pub age_ms: u64,
     #[serde(rename = "fate")]
     pub decision: Decision,
@@ -69,12 +69,12 @@ pub enum RetainedItem {
     /// A full snapshot.
     Full {
         timeline: TimelineId,
-        /// Its record.
+        /// The snapshot's record.
         seq: Seq,
         revision: Revision,
         /// When it was taken, by the writer's clock.
         taken_at_ms: UnixMillis,
-        /// Its file.
+        /// The snapshot's file.
         path: StoredPath,
     },
     /// A change-log segment.
@@ -82,7 +82,7 @@ pub enum RetainedItem {
         timeline: TimelineId,
         first: Revision,
         last: Revision,
-        /// Its file.
+        /// The segment's file.
         path: StoredPath,
     },
     /// Consecutive files of a row log.

@@ -9,7 +9,7 @@ use crate::record::RowFile;
 /// Consecutive files to store as one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RowMerge {
-    /// Their log, by [`RowLogStart::began_ms`](crate::record::RowLogStart::began_ms).
+    /// The files' log, by [`RowLogStart::began_ms`](crate::record::RowLogStart::began_ms).
     pub log: UnixMillis,
     /// The files, in order; at least two, each with one part.
     pub files: Vec<RowFile>,

@@ -40,9 +40,9 @@ pub struct RowLogs {
 /// Messages that were read without a gap.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RowLog {
-    /// Its beginning.
+    /// The row log's beginning.
     pub start: RowLogStart,
-    /// Its files, in order. Retention leaves gaps between them.
+    /// The row log's files, in order. Retention leaves gaps between them.
     pub files: Vec<RowLogFile>,
     /// How far it is complete.
     pub mark: RowMark,
@@ -51,10 +51,10 @@ pub struct RowLog {
     /// Why it can't be continued.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost: Option<String>,
-    /// Whether that is an upgrade of Milvus.
+    /// Whether an upgrade of Milvus has ended the row log.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_upgraded: bool,
-    /// Whether that is damage of the archive.
+    /// Whether damage of the archive has ended the row log.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_damaged: bool,
 }
@@ -79,9 +79,9 @@ pub struct RowLogFile {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChannelPeriod {
     pub name: String,
-    /// Its beginning.
+    /// The period's beginning.
     pub since_ms: UnixMillis,
-    /// Its end: no collection used the channel any more.
+    /// The period's end: no collection used the channel any more.
     pub until_ms: Option<UnixMillis>,
 }
 
@@ -106,7 +106,7 @@ impl RowLogs {
         self.logs.iter().flat_map(|log| &log.files)
     }
 
-    /// Their stored size in bytes.
+    /// The stored size of the files in bytes.
     pub fn stored_bytes(&self) -> u64 {
         self.files().map(|one| one.file.stored.len).fold(0, u64::saturating_add)
     }

@@ -16,7 +16,7 @@ pub struct RowReach<'a> {
     pub log: &'a RowLog,
     /// The files with its messages, in order.
     pub files: Vec<&'a RowLogFile>,
-    /// They have all messages up to this time, by Milvus's clock. It is not after the end of the period.
+    /// The files have all messages up to this time, by Milvus's clock. It is not after the end of the period.
     pub complete_ms: UnixMillis,
     /// If they reach the end of the log before that of the period: its [`RowMark::complete_ts`](crate::record::RowMark).
     pub complete_ts: Option<u64>,

@@ -28,7 +28,7 @@ pub enum RowVerdict {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, thiserror::Error)]
 #[serde(rename_all = "snake_case", tag = "kind")]
 pub enum RowGap {
-    /// They were not read from the queue.
+    /// The messages were not read from the queue.
     #[error("{cause}")]
     Unread {
         /// The cause, as text.
@@ -61,9 +61,9 @@ pub struct RowProtection {
 /// A period of a timeline, as `list` shows it. Times are by the writer's clock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct RowSpan {
-    /// Its beginning.
+    /// The span's beginning.
     pub from_ms: UnixMillis,
-    /// Its end; absent if it is not over.
+    /// The span's end; absent if it is not over.
     pub to_ms: Option<UnixMillis>,
     /// What a restore to a time in it gives.
     #[serde(flatten)]

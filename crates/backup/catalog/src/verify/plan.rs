@@ -67,7 +67,8 @@ struct Count {
 }
 
 impl Listing {
-    /// Whether it shows the file with its length, or a pack that is long enough for the object and a table of contents.
+    /// Whether the listing shows the file with its length, or a pack that is long enough for the object and a table of
+    /// contents.
     pub fn confirms(&self, stored: &Stored) -> bool {
         match names::packed_at(&stored.path) {
             Some(at) => self.packs.get(&at.pack).is_some_and(|len| *len > at.offset.saturating_add(stored.len)),

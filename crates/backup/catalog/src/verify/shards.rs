@@ -18,7 +18,7 @@ use crate::{
 pub struct ShardResult {
     pub shard: Shard,
     pub archive: ArchiveId,
-    /// Its newest record when the shard began.
+    /// The catalog's newest record when the shard began.
     pub head: Link,
     /// The time at which the shard began.
     pub began_ms: UnixMillis,

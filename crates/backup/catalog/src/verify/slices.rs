@@ -32,7 +32,7 @@ pub enum Position {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PassProgress {
     pub archive: ArchiveId,
-    /// Its newest record when the slices were last planned.
+    /// The catalog's newest record when the slices were last planned.
     pub head: Link,
     /// The chains when the pass began: each full snapshot with the last revision. Empty if the object index was
     /// incomplete, since the cursor may then have skipped objects.
@@ -48,7 +48,7 @@ pub struct PassProgress {
 pub struct SlicePlan {
     /// Number of files, counting each packed object.
     pub files: u64,
-    /// Their stored size in bytes.
+    /// The stored size of the files in bytes.
     pub bytes: u64,
     checks: PagedList<(Position, Check)>,
 }
@@ -122,7 +122,7 @@ impl PassProgress {
         self.has_passed(entry) && !self.suspects.contains(&file_of(&entry.stored))
     }
 
-    /// The same for a file of a row log.
+    /// Like `has_confirmed_object`, for a file of a row log.
     pub(super) fn has_confirmed_rows(&self, stored: &Stored) -> bool {
         self.rows.contains(&short_hash(stored)) && !self.suspects.contains(&stored.path)
     }

@@ -51,13 +51,13 @@ pub(crate) struct ActionRun {
 #[serde(rename_all = "lowercase")]
 pub(super) enum RunState {
     Running,
-    /// It was asked to stop.
+    /// The action was asked to stop.
     Stopping,
     Succeeded,
-    /// It did what was planned, but damage remains.
+    /// The action did what was planned, but damage remains.
     Incomplete,
     Failed,
-    /// It changed nothing.
+    /// The action changed nothing.
     Refused,
     Cancelled,
     /// The process ended meanwhile.

@@ -52,7 +52,7 @@ pub(super) async fn prepare(shared: &Shared, wanted: TakeBack, reporter: &Report
     Ok(PreparedAction { plan, pinned: ActionRequest::TakeBack(wanted), details, work: Some(Box::pin(work)) })
 }
 
-/// The same request for a terminal; advice derives its commands from it.
+/// This request for a terminal; advice derives its commands from it.
 fn renderer(shared: &Shared, wanted: &TakeBack) -> Renderer {
     let flags = [
         ("--collection", Some(wanted.name.clone())),

@@ -58,7 +58,7 @@ pub(super) async fn prepare(shared: &Shared, wanted: Undo, reporter: &Reporter) 
     Ok(PreparedAction { plan, pinned: ActionRequest::Undo(wanted), details, work })
 }
 
-/// The same request for a terminal; advice derives its commands from it.
+/// This request for a terminal; advice derives its commands from it.
 fn renderer(shared: &Shared, wanted: &Undo) -> Renderer {
     let from = wanted.from_ms.to_rfc3339_millis();
     let to = wanted.to_ms.to_rfc3339_millis();

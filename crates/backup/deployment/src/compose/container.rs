@@ -27,7 +27,7 @@ impl Container {
         Ok(all)
     }
 
-    /// Those of these containers that exist.
+    /// The containers that exist.
     pub(super) fn inspect(names: &[&str]) -> Result<Vec<Self>> {
         if names.is_empty() {
             return Ok(Vec::new());
@@ -77,7 +77,7 @@ impl Container {
         Some((host.unwrap_or("127.0.0.1").to_owned(), text(&binding["HostPort"]).parse().ok()?))
     }
 
-    /// Whether it is in a network of its own in which no other container can find it by name.
+    /// Whether the container is in a network of its own in which no other container can find it by name.
     pub(super) fn is_behind_ports(&self) -> bool {
         self.list_networks().is_empty() && self.0["HostConfig"]["NetworkMode"] != "host"
     }
@@ -136,7 +136,7 @@ impl Container {
     }
 }
 
-/// Its variables may be secret.
+/// The container's variables may be secret.
 impl std::fmt::Debug for Container {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(self.name())

@@ -15,7 +15,8 @@ const LOOPBACK: &str = "127.0.0.1";
 #[derive(Debug, Clone)]
 pub(crate) struct Service {
     pub(crate) name: String,
-    /// Its entry in the output of `docker compose config`. For Milvus and its store, the container's process counts.
+    /// The service's entry in the output of `docker compose config`. For Milvus and its store, the container's process
+    /// counts.
     pub(crate) definition: Value,
     pub(super) container: Option<Container>,
     /// Whether another container reaches it only through the ports that it publishes.
@@ -28,7 +29,7 @@ impl Service {
         innermost_mount(&self.definition["volumes"], "target", path)
     }
 
-    /// The same, if another container can have it too. An anonymous volume and a `tmpfs` have no source.
+    /// Like `mount_of`, but if another container can have it too. An anonymous volume and a `tmpfs` have no source.
     pub(crate) fn shared_mount(&self, path: &str) -> Option<&Value> {
         self.mount_of(path).filter(|mount| mount["source"].is_string())
     }
@@ -38,7 +39,7 @@ impl Service {
         ["entrypoint", "command"].into_iter().flat_map(|field| words(&self.definition[field])).map(unescape).collect()
     }
 
-    /// Its environment.
+    /// The service's environment.
     pub(crate) fn variables(&self) -> BTreeMap<String, String> {
         let entries = fields(&self.definition["environment"]);
         entries.filter_map(|(name, value)| Some((name.clone(), unescape(value.as_str()?)))).collect()
@@ -67,7 +68,7 @@ impl Service {
         })
     }
 
-    /// The same for a URL at which it reaches itself.
+    /// Like `reach`, for a URL at which it reaches itself.
     pub(crate) fn reach_url(&self, url: &str) -> Result<String> {
         let (scheme, address) = url.split_once("://").unwrap_or(("http", url));
         match address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?))) {

@@ -11,7 +11,7 @@ fn read_project(config: &Value, containers: &[Container]) -> crate::Result<Proje
     project_of(config, containers, Record::default(), |_| Ok(None))
 }
 
-/// That of Milvus, in a project that was started with these files.
+/// The container of Milvus, in a project that was started with these files.
 fn container(project: &str, files: &[&PathBuf]) -> Container {
     let files: Vec<String> = files.iter().map(|file| file.display().to_string()).collect();
     let labels = json!({"com.docker.compose.project": project, "com.docker.compose.service": "m",

@@ -31,7 +31,7 @@ pub struct ComposeSite {
     archive_folder: Option<PathBuf>,
     /// The content of [`AGENT_FILE`] without the user's changes.
     pub(super) agent_file: Value,
-    /// The same with them.
+    /// The content of the agent's file with the user's changes.
     edited_file: Value,
     edits: Edits,
 }

@@ -18,11 +18,11 @@ const ASKED_FOR: [&str; 3] = ["milvus.user", "milvus.password", "agent.notify"];
 /// The keys that the user had changed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Edits {
-    /// Those that the new configuration has too.
+    /// The changed keys that the new configuration has too.
     pub kept: Vec<String>,
-    /// Those that have got a new value from Milvus's settings or from a flag.
+    /// The changed keys that have got a new value from Milvus's settings or from a flag.
     pub dropped: Vec<String>,
-    /// Those that are new, and that the user may have deleted before there was a record.
+    /// The changed keys that are new, and that the user may have deleted before there was a record.
     pub added: Vec<String>,
 }
 

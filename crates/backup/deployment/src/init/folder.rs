@@ -53,7 +53,7 @@ impl AgentFolder {
         self.write_files(files)
     }
 
-    /// The one in this folder.
+    /// The agent's folder inside this folder.
     pub(crate) fn inside(parent: &Path) -> Self {
         Self(parent.join(FOLDER))
     }

@@ -30,7 +30,7 @@ pub struct Locations(BTreeMap<String, Vec<String>>);
 /// A setting that has no common value in two sets of locations.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Difference {
-    /// Its key in `eyrie.yaml`.
+    /// The setting's key in `eyrie.yaml`.
     pub key: String,
     /// The value in the first set, as text for the user.
     pub own: String,
@@ -38,7 +38,7 @@ pub struct Difference {
 }
 
 impl Locations {
-    /// Those of Milvus's present settings.
+    /// The locations of Milvus's present settings.
     pub fn of(settings: &MilvusSettings) -> Self {
         let mut locations = Self::read(&config::describe_milvus(settings));
         if settings.etcd.embedded_dir.is_some() {
@@ -48,7 +48,7 @@ impl Locations {
         locations
     }
 
-    /// Those that the text of an `eyrie.yaml` names.
+    /// The locations that the text of an `eyrie.yaml` names.
     pub fn of_config(config: &str) -> Self {
         Self::read(&parse_config(config))
     }

@@ -14,9 +14,9 @@ pub(super) const SERVER_CERTIFICATES: &str = "milvus-ca.pem";
 pub struct Milvus {
     /// What the user calls it.
     pub name: String,
-    /// Its release, if that is known.
+    /// Milvus's release, if that is known.
     pub version: Option<String>,
-    /// Its settings, with addresses and paths that the agent can reach.
+    /// Milvus's settings, with addresses and paths that the agent can reach.
     pub settings: MilvusSettings,
     /// What the user has stated of them, now or earlier.
     pub overrides: Overrides,

@@ -51,7 +51,7 @@ pub struct Choices {
     pub overrides: Overrides,
     /// Leaves Milvus's message queue alone.
     pub skips_queue: bool,
-    /// Whether that choice of an earlier run ends.
+    /// Whether an earlier run's choice to skip the queue ends.
     pub replaces: bool,
     /// The archive, if it is a folder.
     pub archive_folder: Option<PathBuf>,
@@ -86,15 +86,15 @@ pub struct AgentFiles {
 /// What the platform knows of the agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AgentState {
-    /// It is not installed.
+    /// The agent is not installed.
     Absent,
-    /// It is installed, and nothing tries to start it.
+    /// The agent is installed, and nothing tries to start it.
     Stopped,
-    /// It does not run yet, for this reason.
+    /// The agent does not run yet, for this reason.
     Starting(String),
-    /// It cannot start, or has ended, for this reason.
+    /// The agent cannot start, or has ended, for this reason.
     Failing(String),
-    /// Its process runs.
+    /// The agent's process runs.
     Running,
 }
 

@@ -14,13 +14,13 @@ pub struct Record {
     pub overrides: Overrides,
     /// `eyrie.yaml` as `init` would have written it without the user's changes.
     pub written: String,
-    /// The same for the agent's Compose file.
+    /// Like `written`, for the agent's Compose file.
     pub written_service: String,
     /// Whether `--no-queue` was given.
     pub skips_queue: bool,
     /// Where Milvus had its data, by its settings.
     pub milvus: Locations,
-    /// The same by the agent's `eyrie.yaml`, with which the backup was tested.
+    /// Like `milvus`, but by the agent's `eyrie.yaml`, with which the backup was tested.
     pub agent: Locations,
     /// Whether Milvus's clients had to log in.
     pub requires_login: bool,
@@ -32,7 +32,7 @@ impl Record {
     /// The name of its secret.
     pub const NAME: &str = "init-record";
 
-    /// The one among these secrets.
+    /// The record among these secrets.
     pub fn of(secrets: &Secrets) -> Self {
         secrets.get(Self::NAME).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
     }

@@ -93,7 +93,7 @@ fn archive_of(objects: &impl Objects, agent: &Workload) -> Option<Place> {
     place_of(&config_of(objects, agent)?["archive"], objects.namespace())
 }
 
-/// The same, followed by its replicas.
+/// Like `archive_of`, followed by its replicas.
 fn archives_of(objects: &impl Objects, agent: &Workload) -> Vec<Place> {
     let config = config_of(objects, agent).unwrap_or_default();
     let replicas = config["replicas"].as_sequence().into_iter().flatten();

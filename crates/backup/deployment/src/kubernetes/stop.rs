@@ -15,7 +15,7 @@ const KILL_ALL: &str = "kill -s KILL -- -1; kill -s ABRT 1";
 
 /// What is left of some workloads.
 pub(super) struct Remains {
-    /// Those that are meant to have pods.
+    /// The workloads that are meant to have pods.
     scaled: Vec<Workload>,
     /// The pods that may still have processes.
     pods: Vec<Value>,

@@ -93,7 +93,7 @@ struct Workers<'a> {
     kubectl: &'a Kubectl,
     job: &'a str,
     receiver: mpsc::Receiver<(usize, Result<Reply>)>,
-    /// Those that are being given their order, or have it.
+    /// The pods that are being given their order, or have it.
     begun: BTreeSet<usize>,
     replies: BTreeMap<usize, Reply>,
 }

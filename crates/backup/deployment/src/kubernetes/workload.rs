@@ -43,7 +43,7 @@ impl Workload {
         }
     }
 
-    /// Its name for `kubectl`, such as `deployment/milvus`.
+    /// The workload's name for `kubectl`, such as `deployment/milvus`.
     pub(crate) fn key(&self) -> String {
         format!("{}/{}", self.kind.to_lowercase(), self.name)
     }

@@ -39,7 +39,7 @@ impl Counts {
         }
     }
 
-    /// The same work, once it is done.
+    /// This work, once it is done.
     pub(crate) fn completed(self) -> Self {
         Self { objects: self.objects_total, bytes: self.bytes.max(self.bytes_total), ..self }
     }

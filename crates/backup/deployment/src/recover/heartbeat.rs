@@ -37,7 +37,7 @@ impl Heartbeat {
         })
     }
 
-    /// The same, as if its journal had been written this much earlier.
+    /// This heartbeat, as if its journal had been written this much earlier.
     #[cfg(test)]
     pub(super) fn earlier_by(self, time: Duration) -> Self {
         Self(self.0.map(|(journal, at)| (journal, at.checked_sub(time).unwrap())))

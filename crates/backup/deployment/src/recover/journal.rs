@@ -40,7 +40,7 @@ pub struct Journal {
     pub summary: Vec<String>,
     /// What the archive does not restore: as planned, and then as it turned out.
     pub lost: Vec<String>,
-    /// Its warnings, likewise.
+    /// The restore's warnings, likewise.
     pub restore_warnings: Vec<String>,
     /// What the running Milvus has, and loses.
     pub undone: Vec<String>,
@@ -85,7 +85,7 @@ pub enum Step {
     ClearQueue(String),
     /// Lets several workers copy the objects. The next step completes their work.
     CopyShares {
-        /// Their number.
+        /// The number of workers.
         workers: u32,
         /// The revision that needs the objects; none for the running store.
         revision: Option<i64>,
@@ -231,12 +231,13 @@ impl Journal {
         self.point.is_some() && self.has_written() && !self.has_reached(&Step::Start(Part::Milvus))
     }
 
-    /// Whether it was interrupted before Milvus was stopped, so that Milvus may have gone on as if nothing had happened.
+    /// Whether the recovery was interrupted before Milvus was stopped, so that Milvus may have gone on as if nothing had
+    /// happened.
     pub(super) fn is_only_planned(&self) -> bool {
         self.point.is_some() && !self.steps.iter().take(self.done).any(|step| *step == Step::Stop(Part::Milvus))
     }
 
-    /// Whether it was given up long ago, so that nothing is known of what has happened since.
+    /// Whether the recovery was given up long ago, so that nothing is known of what has happened since.
     pub(super) fn is_abandoned(&self, options: &Options) -> bool {
         options.now_secs.saturating_sub(self.continued_secs) > JOURNAL_VALID_SECS
     }

@@ -9,7 +9,7 @@ use crate::{Error, Result};
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 /// The data directory of Eyrie's image, if none is named.
 const EYRIE_DATA_DIR: &str = "/etcd-data";
-/// That of Bitnami's, whose start script supplies it.
+/// The data directory of Bitnami's, whose start script supplies it.
 const BITNAMI_DATA_DIR: &str = "/bitnami/etcd/data";
 
 /// How a member is started.

@@ -9,9 +9,9 @@ use crate::{Error, Result};
 /// Another Milvus: the one of `--beside`, or one whose agent has the same archive.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Neighbor {
-    /// Its namespace and release.
+    /// The neighbor's namespace and release.
     pub name: String,
-    /// Whether it runs, or is meant to.
+    /// Whether the neighbor runs, or is meant to.
     pub is_started: bool,
     /// The command that stops its agent, if that is started.
     pub stop_agent: Option<String>,

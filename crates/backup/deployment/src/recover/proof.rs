@@ -13,7 +13,7 @@ pub struct SignsOfLife {
     pub follower: Option<String>,
     /// An endpoint that accepts connections, or that this process is forbidden to try.
     pub listener: Option<String>,
-    /// Its data directory on this machine, if that has data.
+    /// The store's data directory on this machine, if that has data.
     pub data_dir: Option<String>,
 }
 

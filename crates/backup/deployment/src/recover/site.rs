@@ -17,16 +17,16 @@ pub type Progress<'a> = &'a (dyn Fn(ProgressLine) + Sync);
 /// One of these lines.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ProgressLine {
-    /// It begins a step.
+    /// The line begins a step.
     Step(String),
-    /// It begins a step of a recovery's journal.
+    /// The line begins a step of a recovery's journal.
     JournalStep {
         /// The step with its number.
         step: String,
         /// What this step and the following ones do together. Only the first of these steps has it.
         phase: Option<String>,
     },
-    /// It belongs to the present step.
+    /// The line belongs to the present step.
     Detail(String),
     /// How far the workers of that step have come.
     Counts(Counts),
@@ -137,9 +137,9 @@ pub enum Access {
     ReadMilvus,
     /// Milvus's, as Milvus's user.
     WriteMilvus,
-    /// That of a member for reading, at [`StoreLayout::MOUNT`].
+    /// The volume of a member for reading, at [`StoreLayout::MOUNT`].
     ReadMember(usize),
-    /// The same for writing, as the member's user.
+    /// Like `ReadMember`, for writing, as the member's user.
     WriteMember(usize),
 }
 
@@ -154,7 +154,7 @@ pub struct Layout {
     pub version: Option<String>,
     /// The beginning of the names of its topics.
     pub topic_prefix: String,
-    /// Its `woodpecker.meta.prefix`, unless the recovery writes its settings.
+    /// Milvus's `woodpecker.meta.prefix`, unless the recovery writes its settings.
     pub woodpecker_prefix: Option<String>,
     /// Where Milvus has its data.
     pub locations: Locations,
@@ -176,18 +176,18 @@ pub struct Layout {
 /// The members of the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreLayout {
-    /// Their settings, with the data directories as they see them.
+    /// The members' settings, with the data directories as they see them.
     pub members: Vec<Member>,
     /// Where each one's volume is mounted in its own container.
     pub mount_paths: Vec<String>,
-    /// Their server, judged by its image.
+    /// The members' server, judged by its image.
     pub format: StoreFormat,
 }
 
 /// What a recovery can do with the queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum QueueLayout {
-    /// It can move this folder aside, and rebuild it.
+    /// The recovery can move this folder aside, and rebuild it.
     Rocksmq(String),
     /// Nothing: the queue ends with Milvus's pod, or has ended with its container.
     Temporary,

@@ -155,12 +155,12 @@ pub struct StoredPointChoice {
     pub rocksmq: Option<String>,
     /// The archive stays that of another Milvus, which may be running.
     pub is_beside: bool,
-    /// It will not be restored, so Milvus's own files matter.
+    /// The point will not be restored, so Milvus's own files matter.
     #[serde(default)]
     pub is_rehearsal: bool,
     /// Milvus's bucket has all its objects, and the archive does not.
     pub is_in_bucket: bool,
-    /// Whether it has the newest writes of its timeline.
+    /// Whether the point has the newest writes of its timeline.
     #[serde(default)]
     pub is_newest: bool,
 }
@@ -169,9 +169,9 @@ pub struct StoredPointChoice {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     pub name: String,
-    /// Its peer URLs, separated by commas.
+    /// The member's peer URLs, separated by commas.
     pub peer_urls: String,
-    /// Its data directory.
+    /// The member's data directory.
     pub data_dir: String,
 }
 
@@ -228,9 +228,9 @@ pub struct Live {
     pub is_running: bool,
     /// Whether the archive has this state.
     pub is_archived: bool,
-    /// Whether it also gets the writes that Milvus has not flushed.
+    /// Whether the backup also gets the writes that Milvus has not flushed.
     pub has_row_log: bool,
-    /// It has collections, and none of those in the archive.
+    /// The store has collections, and none of those in the archive.
     pub has_other_collections: bool,
     /// Why Milvus does not serve all collections.
     pub problem: Option<String>,
@@ -260,15 +260,15 @@ pub struct Damage {
 /// A collection with its rows.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Collection {
-    /// Its ID in Milvus.
+    /// The collection's ID in Milvus.
     pub id: i64,
     /// `database.name`.
     pub name: String,
-    /// Its rows, before `deletes`.
+    /// The collection's rows, before `deletes`.
     pub rows: u64,
     /// Deletes that `rows` does not reflect.
     pub deletes: u64,
-    /// Its rows after `deletes`, if they were counted in the archive.
+    /// The collection's rows after `deletes`, if they were counted in the archive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub counted: Option<std::ops::RangeInclusive<u64>>,
 }
@@ -279,7 +279,7 @@ pub struct Archive {
     pub timeline: u32,
     /// The collections at the end of the newest timeline that has had any.
     pub collection_count: u64,
-    /// Its folder, if it is not in a bucket.
+    /// The archive's folder, if it is not in a bucket.
     pub folder: Option<String>,
     /// Whether an agent has written to it within the last minute.
     pub was_just_written: bool,
@@ -323,7 +323,7 @@ pub struct Preview {
     pub roots: Vec<String>,
     /// The objects that it needs.
     pub object_count: u64,
-    /// Their size.
+    /// The size of the needed objects.
     pub object_bytes: u64,
     /// Whether the bucket has all of them.
     pub has_objects: bool,
@@ -332,12 +332,12 @@ pub struct Preview {
     /// Whether the restore writes objects or a queue to a bucket on a server.
     #[serde(default)]
     pub writes_to_bucket: bool,
-    /// Whether it has the newest writes of its timeline.
+    /// Whether the point has the newest writes of its timeline.
     #[serde(default)]
     pub is_newest: bool,
     /// Whether the workers can give Milvus a new queue without a deletion.
     pub can_replace_queue: bool,
-    /// Whether they can reach a broker whose topics would have to be deleted.
+    /// Whether the workers can reach a broker whose topics would have to be deleted.
     pub has_broker: bool,
     /// The beginning of the names of the topics, if the keys name any.
     pub topic_prefix: Option<String>,
@@ -346,7 +346,7 @@ pub struct Preview {
     pub woodpecker_prefix: Option<String>,
     /// The release of Milvus that has written it; without a running one, the oldest that may have.
     pub version: Option<String>,
-    /// Whether they cannot replace it, but the present queue is intact and belongs to this point in time.
+    /// Whether the workers cannot replace it, but the present queue is intact and belongs to this point in time.
     pub keeps_queue: bool,
     /// What is not restored.
     pub lost: Vec<String>,
@@ -377,7 +377,7 @@ pub struct Written {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Taken {
     pub objects: u64,
-    /// Their size.
+    /// The size of the copied objects.
     pub bytes: u64,
     /// The objects that earlier runs have copied.
     pub copied_before: u64,
@@ -439,7 +439,7 @@ pub struct Reply {
 }
 
 impl Task {
-    /// Whether its reply has decrypted data, which must go to no log.
+    /// Whether the task's reply has decrypted data, which must go to no log.
     pub(crate) fn has_private_reply(&self) -> bool {
         matches!(self, Self::WriteSnapshot { .. })
     }

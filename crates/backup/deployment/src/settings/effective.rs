@@ -50,7 +50,7 @@ impl EffectiveSettings {
         yaml_serde::to_string(&tree).expect("values with text as keys can be written")
     }
 
-    /// The same with a mark for each secret, so that reading the file gives these settings again.
+    /// Like `to_yaml`, but with a mark for each secret, so that reading the file gives these settings again.
     pub(crate) fn to_yaml_with_marks(&self) -> String {
         let mut marked = self.clone();
         marked.values.extend(self.secrets.iter().map(|name| (name.clone(), WITHHELD.to_owned())));

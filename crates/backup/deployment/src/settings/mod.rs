@@ -104,7 +104,7 @@ pub struct ServerTls {
     pub ca_file: String,
     /// Milvus's certificate.
     pub cert_file: String,
-    /// Its private key, if clients need a certificate too.
+    /// The client's private key, if clients need a certificate too.
     pub key_file: Option<String>,
 }
 
@@ -156,7 +156,7 @@ impl MilvusSettings {
 }
 
 impl TlsFiles {
-    /// Its paths, each with a name for a copy.
+    /// The configuration's paths, each with a name for a copy.
     pub(crate) fn list_files(&mut self, peer: &str) -> Vec<(String, &mut String)> {
         let all = [("ca", &mut self.ca_file), ("cert", &mut self.cert_file), ("key", &mut self.key_file)];
         all.into_iter().filter_map(|(role, path)| Some((format!("{peer}-{role}.pem"), path.as_mut()?))).collect()

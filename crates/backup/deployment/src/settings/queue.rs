@@ -24,7 +24,7 @@ pub enum Queue {
         /// The folder with its logs.
         path: String,
     },
-    /// One that Eyrie cannot read, in words for the user.
+    /// A queue that Eyrie cannot read, in words for the user.
     Other(String),
 }
 
@@ -44,7 +44,7 @@ pub struct Kafka {
 pub struct Pulsar {
     /// Hosts with their ports.
     pub brokers: Vec<String>,
-    /// Whether they expect TLS.
+    /// Whether the brokers expect TLS.
     pub uses_tls: bool,
     /// `tenant/namespace`.
     pub namespace: String,
@@ -57,14 +57,14 @@ pub struct Pulsar {
 /// How Milvus logs in to Pulsar.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PulsarLogin {
-    /// It does not.
+    /// The broker does not.
     None,
     Token(Secret),
     TokenFile(String),
     Certificate {
         /// The client's certificate.
         cert_file: String,
-        /// Its private key.
+        /// The certificate's private key.
         key_file: String,
     },
 }

@@ -2,7 +2,7 @@
 
 use super::layers::normalize;
 
-/// Those that Eyrie follows.
+/// The settings that Eyrie follows.
 pub(super) const FOLLOWED: [&str; 63] = [
     "common.chanNamePrefix.cluster",
     "common.MetricsPort",
@@ -69,7 +69,7 @@ pub(super) const FOLLOWED: [&str; 63] = [
     "woodpecker.storage.type",
 ];
 
-/// Those that a backup does not need: they tune Milvus's own client, or Eyrie finds their value in the keys.
+/// The settings that a backup does not need: they tune Milvus's own client, or Eyrie finds their value in the keys.
 const NOT_NEEDED: [&str; 30] = [
     "etcd.config.path",
     "etcd.dialKeepAliveTime",
@@ -103,7 +103,7 @@ const NOT_NEEDED: [&str; 30] = [
     "woodpecker.storage.forceLocalStorage",
 ];
 
-/// Those that Eyrie knows, and cannot follow. Unlike unknown ones, they are also found among the variables.
+/// The settings that Eyrie knows, and cannot follow. Unlike unknown ones, they are also found among the variables.
 pub(super) const NOT_FOLLOWED: [&str; 1] = ["minio.iamEndpoint"];
 
 /// The options of librdkafka below `kafka.consumer` that Eyrie follows.

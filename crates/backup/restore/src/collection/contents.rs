@@ -33,11 +33,11 @@ pub(super) type ArchivedLogs = BTreeMap<ObjectName, Vec<Entry>>;
 /// A collection with the files that it needs.
 #[derive(Debug)]
 pub(super) struct Contents {
-    /// Its metadata, without what the archive lacks.
+    /// The collection's metadata, without what the archive lacks.
     pub(super) at_point: CollectionAtPoint,
     /// Each binlog, by its path below the folder of a backup.
     pub(super) binlogs: BTreeMap<String, Binlog>,
-    /// Its rows after the deletes, once they are counted.
+    /// The collection's rows after the deletes, once they are counted.
     pub(super) live_rows: Option<u64>,
 }
 

@@ -20,12 +20,12 @@ use crate::whole::copy_object;
 #[derive(Debug, Clone)]
 pub(super) enum Binlog {
     Archived(Entry),
-    /// It was made of messages of the row log.
+    /// The binlog was made of messages of the row log.
     Replayed(TemporaryLog),
 }
 
 impl Binlog {
-    /// Its size in bytes, and its checksum.
+    /// The binlog's size in bytes, and its checksum.
     pub(super) fn content(&self) -> (u64, FileHash) {
         match self {
             Self::Archived(entry) => (entry.len, entry.hash),
@@ -33,7 +33,7 @@ impl Binlog {
         }
     }
 
-    /// Its verified bytes.
+    /// The binlog's verified bytes.
     pub(super) async fn read(&self, archive: &HeldFiles) -> Result<Bytes> {
         match self {
             Self::Archived(entry) => download_log(archive, entry).await,

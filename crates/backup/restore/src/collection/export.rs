@@ -32,7 +32,7 @@ pub struct ExportRequest {
     pub selection: Option<Selection>,
     /// The point in time.
     pub at: RestorePoint,
-    /// Its timeline; `None`: the latest, or for a time the one that was current then.
+    /// The point's timeline; `None`: the latest, or for a time the one that was current then.
     pub timeline: Option<TimelineId>,
     /// The folder of backups: milvus-backup's bucket with its `backupRootPath`.
     pub to: BucketConfig,

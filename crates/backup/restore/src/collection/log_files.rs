@@ -40,7 +40,7 @@ pub(super) struct LogFile {
     footer: Option<Parquet>,
     /// With storage version 3, the fields that the manifest takes from it.
     listed_fields: Option<Vec<i64>>,
-    /// Those that were fetched for its TEXT fields.
+    /// The long texts that were fetched for its TEXT fields.
     long_texts: BTreeMap<LongText, TemporaryLog>,
 }
 

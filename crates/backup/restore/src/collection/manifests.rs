@@ -55,7 +55,7 @@ pub(super) fn refuse_rows(name: &CollectionName, why: &str) -> Error {
 }
 
 impl Contents {
-    /// Whether it has segments of storage version 3.
+    /// Whether the collection has segments of storage version 3.
     pub(super) fn has_manifests(&self) -> bool {
         self.at_point.archived.backup.segments().any(|segment| segment.folder.is_some())
     }

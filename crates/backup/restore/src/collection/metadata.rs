@@ -104,7 +104,7 @@ impl<'k> Instance<'k> {
         Self { stored, keys, timeline, layout, unflushed_ms, checkpoints, sizes, half_restored }
     }
 
-    /// Whether it has a live collection with this ID.
+    /// Whether the instance has a live collection with this ID.
     pub(super) fn has(&self, id: CollectionId) -> bool {
         self.stored.collections().any(|(known, _)| known == id)
     }

@@ -67,7 +67,7 @@ pub enum Selection {
     /// One partition.
     Partition {
         collection: String,
-        /// Its name.
+        /// The partition's name.
         partition: String,
     },
 }
@@ -88,7 +88,7 @@ pub struct CollectionRequest {
     pub selection: Selection,
     /// The point in time.
     pub at: RestorePoint,
-    /// Its timeline; `None`: the latest, or for a time the one that was current then.
+    /// The point's timeline; `None`: the latest, or for a time the one that was current then.
     pub timeline: Option<TimelineId>,
     /// `--as`: another name for the collection or the database. A partition becomes a collection of this name.
     pub new_name: Option<String>,
@@ -120,9 +120,9 @@ pub struct CollectionPlan {
 /// One collection of a plan.
 #[derive(Debug, Clone, Serialize)]
 pub struct PlannedCollection {
-    /// Its name in the archive: `DATABASE.NAME`.
+    /// The collection's name in the archive: `DATABASE.NAME`.
     pub source: String,
-    /// Its name afterwards: `DATABASE.NAME`.
+    /// The collection's name afterwards: `DATABASE.NAME`.
     pub target: String,
     /// What happens to that name.
     pub action: TargetAction,
@@ -152,7 +152,7 @@ pub struct PlannedCollection {
     pub aliases: Vec<String>,
     /// The grants that it gets again, each as `PRIVILEGE for the role ROLE`.
     pub grants: Vec<String>,
-    /// Whether it is loaded and searched.
+    /// Whether the collection is loaded and searched.
     pub load: bool,
     /// What the point in time has and lacks of it.
     pub verdict: CollectionVerdict,
@@ -220,7 +220,7 @@ pub struct CollectionReport {
 /// One restored collection.
 #[derive(Debug, Clone, Serialize)]
 pub struct RestoredCollection {
-    /// Its name: `DATABASE.NAME`.
+    /// The collection's name: `DATABASE.NAME`.
     pub target: String,
     /// The partition, if only one was restored.
     pub partition: Option<String>,

@@ -35,7 +35,7 @@ impl TemporaryFile {
         Ok(Arc::new(Self { file, len: AtomicU64::new(0), folder: folder.to_owned() }))
     }
 
-    /// The same in the folder of `--scratch`, which exists.
+    /// A temporary file in the folder of `--scratch`, which exists.
     pub(super) fn in_scratch(folder: &Path) -> Result<Self> {
         let file = create_temporary(folder).map_err(|cause| advise_on_scratch(describe_failed_write(folder, cause)))?;
         Ok(Self { file, len: AtomicU64::new(0), folder: folder.to_owned() })
@@ -69,7 +69,7 @@ impl TemporaryLog {
         Ok(Self { len: bytes.len() as u64, sha256: Sha256::of(bytes), offset, shared: shared.clone() })
     }
 
-    /// Its verified content.
+    /// The binlog's verified content.
     pub(super) fn read(&self) -> Result<Vec<u8>> {
         let bytes = self.shared.read(self.offset, self.len)?;
         if Sha256::of(&bytes) != self.sha256 {

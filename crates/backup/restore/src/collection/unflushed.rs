@@ -45,7 +45,7 @@ pub(super) struct Unflushed {
     pub(super) is_encrypted: bool,
     segments: Vec<SegmentBackup>,
     binlogs: BTreeMap<String, Binlog>,
-    /// Whether it is to become a single partition.
+    /// Whether the collection is to become a single partition.
     is_partition: bool,
 }
 
@@ -58,7 +58,7 @@ struct Cut {
     required: PointInTime,
     /// Deletes in all partitions are left out after this time.
     shared_end_ms: Option<UnixMillis>,
-    /// Whether that time may be some seconds after the drop, which the backup received late.
+    /// Whether the end of the cut may be some seconds after the drop, which the backup received late.
     is_late: bool,
 }
 

@@ -30,7 +30,7 @@ pub(super) struct Copier<'a> {
     pub(super) config: &'a Config,
     pub(super) archived: &'a ArchivedFiles,
     pub(super) milvus: &'a MilvusBucket,
-    /// That of `milvus`.
+    /// The nesting of `milvus`.
     pub(super) nesting: Option<&'a Nesting>,
 }
 

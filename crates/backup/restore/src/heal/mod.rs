@@ -258,7 +258,7 @@ impl PreparedHeal {
 }
 
 impl HealRequest {
-    /// Whether it is about the collection with this name, which includes the database.
+    /// Whether the request is about the collection with this name, which includes the database.
     fn includes(&self, name: &str) -> bool {
         let is_named = |wanted: &str| name == wanted || name.split_once('.').is_some_and(|(_, own)| own == wanted);
         self.collection.as_deref().is_none_or(is_named)

@@ -43,15 +43,15 @@ pub struct PlannedCopy {
     /// The name of its collection.
     pub collection: String,
     pub segment: Option<i64>,
-    /// Its path in the bucket.
+    /// The file's path in the bucket.
     pub path: String,
-    /// Its size.
+    /// The file's size.
     pub bytes: u64,
     /// Whether a damaged file is overwritten.
     pub replaces: bool,
     /// The size of that.
     pub found_bytes: Option<u64>,
-    /// Whether it is a manifest or a snapshot's file. What it lists is known only after the copy.
+    /// Whether the file is a manifest or a snapshot's file. What it lists is known only after the copy.
     #[serde(skip)]
     pub(super) lists_files: bool,
 }
@@ -70,7 +70,7 @@ pub struct PlannedLoss {
     pub rows: i64,
     /// The deletes that this undoes in other segments.
     pub deletes: i64,
-    /// Whether it also loses the segment's rows that are only in the message queue.
+    /// Whether the repair also loses the segment's rows that are only in the message queue.
     pub growing: bool,
     /// Whether the request accepts it.
     pub accepted: bool,

@@ -16,7 +16,7 @@ pub struct HealReport {
     pub healed: bool,
     /// Files that came from the archive.
     pub files_copied: u64,
-    /// Their size.
+    /// The size of the copied files.
     pub bytes_copied: u64,
     /// Files of a local storage that were moved to where Milvus reads them.
     pub files_moved: u64,

@@ -37,9 +37,9 @@ struct UndoFile {
 pub struct UndoPlan {
     /// The keys that get their saved values.
     pub keys: Vec<String>,
-    /// Those that have them already.
+    /// The keys that have them already.
     pub unchanged: Vec<String>,
-    /// Those that Milvus has changed or deleted since the repair. They stay as they are.
+    /// The keys that Milvus has changed or deleted since the repair. They stay as they are.
     pub superseded: Vec<String>,
     /// Whether a process of Milvus has a session, so that no key may change.
     pub milvus_running: bool,

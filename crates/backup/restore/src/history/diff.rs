@@ -37,11 +37,11 @@ pub struct Difference {
 pub struct ObjectDifferences {
     /// Number of objects that only the second side needs.
     pub added: u64,
-    /// Their size.
+    /// The size of the added objects.
     pub added_bytes: u64,
     /// Number of objects that only the first side needs.
     pub removed: u64,
-    /// Their size.
+    /// The size of the removed objects.
     pub removed_bytes: u64,
 }
 
@@ -118,7 +118,7 @@ fn objects(space: &KeySpace, is_wanted: impl Fn(&str) -> bool) -> PagedMap<Strin
     all
 }
 
-/// Their number and size. The size is 0 unless it is known for all.
+/// The number and size of the objects that only one side needs. The size is 0 unless it is known for all.
 fn only_in(one: &PagedMap<String, Option<u64>>, other: &PagedMap<String, Option<u64>>) -> (u64, u64) {
     let only = one.iter().filter(|(path, _)| !other.contains_key(path));
     let add = |bytes: Option<u64>, len: Option<u64>| Some(bytes?.saturating_add(len?));

@@ -28,7 +28,7 @@ pub struct HistoryEntry {
     /// For inserts and deletes of the row log: the last time without any of them, which is the one to open or restore.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub before_ms: Option<UnixMillis>,
-    /// Whether it is in the change log. Otherwise it was found in a full snapshot, and happened earlier.
+    /// Whether the entry is in the change log. Otherwise it was found in a full snapshot, and happened earlier.
     pub exact: bool,
     /// A description on one line, without control characters.
     pub text: String,
@@ -51,7 +51,7 @@ pub enum EntryContent {
         kind: &'static str,
         /// `found`.
         action: &'static str,
-        /// Its extent and cause.
+        /// The interruption's extent and cause.
         detail: String,
     },
 }
@@ -60,7 +60,7 @@ pub enum EntryContent {
 #[derive(Debug, Clone)]
 pub struct KeyChange {
     pub key: Bytes,
-    /// Its new value.
+    /// The key's new value.
     pub value: Option<Bytes>,
 }
 

@@ -11,7 +11,8 @@ use crate::limits::DELETES_PAUSE_MAX_MS;
 const PART_OF_LARGEST: u64 = 20;
 /// So many much smaller seconds before the largest one show what is usual.
 const USUAL_SECONDS_MIN: usize = 2;
-/// They must be so many times smaller, or be spread over so long a time. The batches of one script differ in size too.
+/// Usual writes must be so many times smaller than the largest, or be spread over so long a time. The batches of one script
+/// differ in size too.
 const USUAL_FACTOR_MIN: u64 = 8;
 const USUAL_SPAN_MIN_MS: u64 = 15_000;
 
@@ -38,7 +39,7 @@ pub struct WriteRun {
     pub database: Option<String>,
     pub rows: u64,
     pub collection_id: Option<CollectionId>,
-    /// Whether they are upserts.
+    /// Whether the writes are upserts.
     pub is_upsert: bool,
 }
 
@@ -74,7 +75,7 @@ impl WriteRuns {
         find_largest(&self.deletes)
     }
 
-    /// The same for upserts. Every application upserts, so there is none unless the query looks for something.
+    /// Like `largest_delete`, for upserts. Every application upserts, so there is none unless the query looks for something.
     pub fn largest_upsert(&self, query: &HistoryQuery) -> Option<WriteRun> {
         if query.collection.is_some() || !query.kinds.is_empty() { find_largest(&self.upserts) } else { None }
     }

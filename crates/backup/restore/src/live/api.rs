@@ -17,11 +17,11 @@ const HEALTH_PORT: u16 = 9091;
 /// The result of a request to Milvus's API.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ApiState {
-    /// It has listed its collections.
+    /// Milvus has listed its collections.
     Ready,
     /// Nothing listens at its address, for this reason.
     Down(String),
-    /// It has rejected the login, or needs one.
+    /// Milvus has rejected the login, or needs one.
     Denied(String),
     /// The request has failed in another way, such as for a certificate.
     Failed(String),
@@ -32,9 +32,9 @@ pub enum ApiState {
 pub enum SettingsReport {
     /// The settings with which it has started.
     Shown(RunningSettings),
-    /// It hides its addresses, or shows them only to root.
+    /// Milvus hides its addresses, or shows them only to root.
     Hidden,
-    /// It does not respond, or has no such report.
+    /// Milvus does not respond, or has no such report.
     Absent,
 }
 
@@ -105,7 +105,7 @@ impl RunningMilvus<'_> {
         read_settings(self.0.settings.as_deref()?).ok()
     }
 
-    /// Whether its API takes connections, and it calls itself healthy.
+    /// Whether Milvus's API takes connections, and it calls itself healthy.
     #[boxed(?Send)]
     pub async fn is_healthy(&self) -> bool {
         self.connect().await.is_ok()

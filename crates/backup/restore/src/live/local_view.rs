@@ -25,7 +25,7 @@ const DUPLICATES_REMEDY: &str = "copy the subfolder's content up without overwri
 pub struct MisplacedFile {
     /// The name of its collection.
     pub collection: String,
-    /// Its name as an object.
+    /// The file's name as an object.
     pub path: String,
     /// Where it is, below Milvus's folder.
     pub found_at: String,
@@ -33,7 +33,7 @@ pub struct MisplacedFile {
 
 /// Milvus's bucket for one check.
 pub(super) struct LocalView {
-    /// It has each file only where Milvus reads it, if that is known.
+    /// The view has each file only where Milvus reads it, if that is known.
     pub(super) milvus: MilvusBucket,
     /// Why it may have a file that Milvus does not find.
     pub(super) doubt: Option<String>,

@@ -46,8 +46,8 @@ pub async fn check_running(source: &Source, milvus: &MilvusBucket) -> Result<Buc
     Ok(check::examine_source(source, milvus, None).await?.report)
 }
 
-/// The same for the source and the bucket of a configuration. Its archive tells the sizes that the metadata does not
-/// state, and which damaged files have a copy; if it can't be read, the check is incomplete.
+/// Like `check_running`, for the source and the bucket of a configuration. Its archive tells the sizes that the metadata does
+/// not state, and which damaged files have a copy; if it can't be read, the check is incomplete.
 ///
 /// # Errors
 /// There is no section `milvus`, or the store or the bucket can't be read.

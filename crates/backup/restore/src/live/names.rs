@@ -42,7 +42,7 @@ impl CollectionNames {
         rests.any(|rest| rest.starts_with(|letter: char| letter.is_ascii_digit()))
     }
 
-    /// Whether it has the name of this collection.
+    /// Whether the table has the name of this collection.
     pub fn has(&self, id: i64) -> bool {
         self.0.contains_key(&id)
     }
@@ -52,7 +52,7 @@ impl CollectionNames {
         PREFIXES.into_iter().fold(text.to_owned(), |text, (prefix, kept)| self.fill_in_after(&text, prefix, kept))
     }
 
-    /// The same in all texts of a value.
+    /// Like `fill_in`, but in all texts of a value.
     pub fn fill_in_json(&self, value: &mut Value) {
         match value {
             Value::String(text) => *text = self.fill_in(text),

@@ -14,7 +14,7 @@ use super::local_view::MisplacedFile;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BucketVerdict {
-    /// It has.
+    /// The bucket has every needed file.
     Intact,
     /// No damage was found, but a part of the check was not possible.
     Incomplete,
@@ -35,7 +35,7 @@ pub struct BucketReport {
     pub roots: Vec<String>,
     /// Files that the metadata needs, and that were looked for.
     pub files_checked: u64,
-    /// Those of them whose right size is not known, so that a short one goes unnoticed.
+    /// The checked files whose right size is not known, so that a short one goes unnoticed.
     pub sizes_unknown: u64,
     /// Index files that Milvus keeps below its working directory, so that they were not looked for.
     pub files_elsewhere: u64,

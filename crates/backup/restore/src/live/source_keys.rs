@@ -33,7 +33,7 @@ impl SourceKeys {
         self.pairs.iter().map(|(key, value)| (key.into_bytes(), value))
     }
 
-    /// The same in memory.
+    /// These keys in memory.
     pub(super) fn into_key_space(self) -> KeySpace {
         let pairs = self.iter().map(|(key, value)| (Bytes::from(key), Bytes::from(value))).collect();
         KeySpace { revision: self.revision, at_ms: UnixMillis::now(), pairs }

@@ -25,7 +25,7 @@ use crate::whole::{self, Changes, InstanceSelection, ObjectMode, ObjectsTarget, 
 pub struct CheckedObjects {
     /// Number of objects that are served from the archive.
     pub objects: u64,
-    /// Their size in bytes.
+    /// The size of the served objects in bytes.
     pub bytes: u64,
     /// Whether objects are known or suspected to be missing or wrong.
     pub lacks_objects: bool,

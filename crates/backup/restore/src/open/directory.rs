@@ -42,9 +42,9 @@ pub struct OpenedState {
     pub archive: String,
     pub timeline: TimelineId,
     pub revision: Revision,
-    /// Its time by the backup's clock.
+    /// The opened point's time by the backup's clock.
     pub at_ms: UnixMillis,
-    /// Its message queue has the writes up to this time; `None` if that is empty.
+    /// The opened point's message queue has the writes up to this time; `None` if that is empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rows_until_ms: Option<UnixMillis>,
     /// The time that was asked for, if it was a time.
@@ -79,15 +79,15 @@ pub(super) struct Unchecked {
 /// The settings that a Milvus must share with the source.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct OpenedMilvus {
-    /// Its `etcd.rootPath`.
+    /// Milvus's `etcd.rootPath`.
     pub root: String,
-    /// Its release, as text.
+    /// Milvus's release, as text.
     pub version: String,
     /// The `mq.type` for which its keys are prepared.
     pub queue: String,
-    /// Its `msgChannel.chanNamePrefix.cluster`, if it has a channel.
+    /// Milvus's `msgChannel.chanNamePrefix.cluster`, if it has a channel.
     pub channel_prefix: Option<String>,
-    /// Its `woodpecker.meta.prefix`, if that matters.
+    /// Milvus's `woodpecker.meta.prefix`, if that matters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub woodpecker_prefix: Option<String>,
 }

@@ -218,7 +218,7 @@ impl Opened {
         &self.state
     }
 
-    /// Its directory.
+    /// The opened point's directory.
     pub fn path(&self) -> &Path {
         self.directory.path()
     }

@@ -60,7 +60,7 @@ impl Finding for ChangeWarning {
     }
 }
 
-/// Such as "the truncate of default.birds".
+/// The name of a change, such as "the truncate of default.birds".
 pub(super) fn name_change(warning: &ChangeWarning) -> String {
     let collection = warning.collection.as_ref().map_or_else(|| "a collection".to_owned(), printable);
     match warning.change.kind {

@@ -109,7 +109,7 @@ impl Renderer {
         }
     }
 
-    /// The same command for one collection, which goes to `database` if its own is renamed.
+    /// This command for one collection, which goes to `database` if its own is renamed.
     fn select_only(&self, name: &CollectionName, database: Option<&str>) -> CommandLine {
         let command = self.typed.without(&["--database"]).with(&["--collection", &name.to_string()]);
         match database {

@@ -35,7 +35,7 @@ impl CommandLine {
         Self { verb: verb.to_owned(), flags }
     }
 
-    /// Whether it has this flag.
+    /// Whether the command line has this flag.
     pub(super) fn has(&self, name: &str) -> bool {
         self.flags.iter().any(|flag| flag[0] == name)
     }

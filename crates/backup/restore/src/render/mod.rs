@@ -53,7 +53,7 @@ pub struct Renderer {
 
 /// What a [`Renderer`] can put into words.
 pub trait Finding {
-    /// Its text, without a final full stop.
+    /// The finding's text, without a final full stop.
     fn describe(&self, renderer: &Renderer) -> String;
 }
 

@@ -19,7 +19,7 @@ pub struct AgentRequest {
     config: Config,
     /// `eyrie`.
     program: PathBuf,
-    /// Whether its archive has been a replica so far.
+    /// Whether the agent's archive has been a replica so far.
     promotes_replica: bool,
 }
 
@@ -31,7 +31,7 @@ pub(super) struct PlannedAgent {
     pub(super) missing_files: Vec<PathBuf>,
     /// Whether anybody gets its alarms.
     pub(super) has_receivers: bool,
-    /// Whether its archive has been a replica so far.
+    /// Whether the agent's archive has been a replica so far.
     pub(super) promotes_replica: bool,
     files: AgentFiles,
     program: PathBuf,

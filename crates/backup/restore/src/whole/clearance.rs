@@ -11,8 +11,8 @@ pub enum Clearance {
     Recovery,
     /// The targets that the user has named were checked, by `check_target` in the crate `agent`.
     Checked,
-    /// That check has found a running Milvus. The plan is still made, because after a mistaken drop it has better advice than
-    /// to stop Milvus. But it cannot be run.
+    /// The check of the targets has found a running Milvus. The plan is still made, because after a mistaken drop it has
+    /// better advice than to stop Milvus. But it cannot be run.
     OnlyPlan(Error),
 }
 

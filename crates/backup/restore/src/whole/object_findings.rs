@@ -76,7 +76,7 @@ impl ObjectFindings {
         self.lost.values().cloned().map(Loss::Objects)
     }
 
-    /// The same for the cause of an error.
+    /// The losses, worded as the cause of an error.
     pub(super) fn describe_lost(&self) -> String {
         self.lost.values().map(ToString::to_string).collect::<Vec<_>>().join("; ")
     }

@@ -29,7 +29,7 @@ pub(super) struct Owners {
 }
 
 impl Owners {
-    /// Those of a plan. Without settings, only the folders of this machine decide.
+    /// The owners of a plan. Without settings, only the folders of this machine decide.
     pub(super) fn of(request: &Request, plan: &RestorePlan) -> Self {
         match &plan.settings {
             Some(settings) => settings.owners.clone(),
@@ -126,8 +126,8 @@ fn choose_owner(path: &Path, archived: Option<&Account>) -> Option<Owner> {
     candidates.into_iter().flatten().find(|owner| owner.uid != 0)
 }
 
-/// Such a folder is not given away: the archive may name any path and any user. An empty one is a mount point.
-/// Only root gives folders away, so root is the user of this process.
+/// A folder that root uses is not given away: the archive may name any path and any user. An empty one is a mount point. Only
+/// root gives folders away, so root is the user of this process.
 fn is_used_by_root(folder: &Path) -> bool {
     let mut entries = folder.read_dir().into_iter().flatten().flatten();
     let root = rustix::process::geteuid().as_raw();

@@ -36,7 +36,7 @@ pub struct RestoreReport {
     /// Verified objects of this and earlier runs.
     #[serde(rename = "objects_whole")]
     pub objects_verified: u64,
-    /// Those of them that this run has not read, because the bucket lists them as unchanged.
+    /// The verified objects that this run has not read, because the bucket lists them as unchanged.
     pub objects_unread: u64,
     /// Whether objects are known or suspected to be missing or wrong.
     pub lacks_objects: bool,

@@ -114,7 +114,7 @@ pub struct Changes {
     pub queue: QueueTarget,
     /// What happens to the queue that Milvus had.
     pub queue_use: OldQueueUse,
-    /// That queue, if writes that only it has are to be restored.
+    /// The queue that Milvus had, if writes that only that queue has are to be restored.
     pub old_queue: Option<OldQueue>,
     /// What the restore of the queue has found for this point in time. With these, no message is read.
     pub replay_keys: Option<ReplayKeys>,
@@ -136,7 +136,7 @@ impl Changes {
         at_source.filter(|kind| !(self.embedded_queue && kind.is_broker())).unwrap_or(QueueKind::RocksMq)
     }
 
-    /// Whether it knows a queue that may have writes of the old Milvus.
+    /// Whether the request knows a queue that may have writes of the old Milvus.
     pub(super) fn names_queue(&self) -> bool {
         self.old_queue.is_some() || matches!(self.queue, QueueTarget::Named(_))
     }
@@ -158,11 +158,11 @@ impl Changes {
 /// Selects Milvus instances.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum InstanceSelection {
-    /// Those whose objects are in the archive; all if no objects are restored.
+    /// The instances whose objects are in the archive; all if no objects are restored.
     #[default]
     Archived,
     /// Also those of which the archive has only the keys.
     All,
-    /// The one at this `etcd.rootPath`.
+    /// The instance at this `etcd.rootPath`.
     One(String),
 }

@@ -103,7 +103,7 @@ pub(super) enum RestoredStore {
     Separate,
     /// The etcd inside Milvus, on its former directory.
     Embedded,
-    /// The same on another directory.
+    /// Like `Embedded`, but on another directory.
     EmbeddedElsewhere,
 }
 

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Receipt {
     pub(super) shard: Shard,
-    /// Its first and last object, by their names in the archive; `None` if it has none.
+    /// The receipt's first and last object, by their names in the archive; `None` if it has none.
     pub(super) range: Option<(SourcePath, SourcePath)>,
     blake3: String,
 }

@@ -19,10 +19,10 @@ use crate::limits::SUMMARY_COLLECTIONS_MAX;
 /// A restored collection.
 #[derive(Debug, Clone, Serialize)]
 pub struct CollectionRows {
-    /// Its name, with its database unless that is the default one.
+    /// The collection's name, with its database unless that is the default one.
     pub name: String,
     pub aliases: Vec<String>,
-    /// Its flushed and replayed rows, before `deletes`.
+    /// The collection's flushed and replayed rows, before `deletes`.
     pub rows: u64,
     /// Each removes one row or none.
     pub deletes: u64,
@@ -167,7 +167,7 @@ impl RestoreReport {
         })
     }
 
-    /// The same for a user who has just read the summary of the plan `shown`: only what is new.
+    /// Like `summary`, for a user who has just read the summary of the plan `shown`: only what is new.
     pub fn summary_after(&self, shown: &RestorePlan) -> impl Display {
         let warnings = keep_new(self.warnings.lines(), &shown.warnings.lines());
         let losses = keep_new(self.summarize_losses(), &shown.summarize_losses());

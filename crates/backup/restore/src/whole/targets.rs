@@ -31,7 +31,7 @@ pub enum MetadataTarget {
 /// A new cluster.
 #[derive(Debug, Clone)]
 pub struct ClusterTarget {
-    /// Its id.
+    /// The cluster's id.
     pub cluster: ClusterId,
     /// All its members.
     pub initial_members: Vec<Member>,
@@ -47,9 +47,9 @@ pub struct ClusterTarget {
 #[derive(Debug, Clone)]
 pub struct MemberTarget {
     pub name: String,
-    /// Its id.
+    /// The member's id.
     pub member: MemberId,
-    /// Its data directory.
+    /// The member's data directory.
     pub data_dir: PathBuf,
     /// Directory of the write-ahead log, if outside the data directory.
     pub wal_dir: Option<PathBuf>,

@@ -75,7 +75,7 @@ impl Api {
         })
     }
 
-    /// The same for one name, unless it is known.
+    /// Like `load`, for one name, unless it is known.
     async fn load_key(&self, key: &str) -> S3Result<()> {
         if self.bucket.has_had(key) { Ok(()) } else { self.load(Selection::Key(key)).await }
     }

@@ -211,7 +211,7 @@ impl Cache {
 }
 
 impl Wanted {
-    /// Its name in the cache. No object of the origin has a control character in its name.
+    /// The block's name in the cache. No object of the origin has a control character in its name.
     fn name(&self) -> String {
         self.block.map_or_else(|| self.key.clone(), |start| format!("{}\0{start}", self.key))
     }

@@ -36,12 +36,12 @@ const BLOBS_DIR: &str = "blobs";
 /// One version of an object. It stays readable when it is replaced or deleted.
 #[derive(Debug)]
 pub struct Object {
-    /// Its size in bytes.
+    /// The object's size in bytes.
     pub len: u64,
     pub(crate) etag: String,
     pub(crate) modified_ms: u64,
     pub(crate) attributes: Attributes,
-    /// Its files, in order; none for an object of the origin.
+    /// The object's files, in order; none for an object of the origin.
     blobs: Vec<Arc<Blob>>,
     /// Has a meaning only for an object of the origin.
     verification: Verification,
@@ -69,7 +69,7 @@ pub(crate) struct Overlay {
     counter: AtomicU64,
     table: Table,
     pub(crate) names: RwLock<Names>,
-    /// Its lock orders all changes.
+    /// The lock of the uploads orders all changes.
     uploads: Mutex<BTreeMap<String, Upload>>,
 }
 

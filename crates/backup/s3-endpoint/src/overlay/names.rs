@@ -16,7 +16,7 @@ pub(crate) struct Names {
     origin: Arc<dyn Origin>,
     /// Each written or deleted name with its version, which is above 0. Deleted names stay, without an object.
     changed: BTreeMap<Arc<str>, (u64, Option<Arc<Object>>)>,
-    /// Those of them that are not exported.
+    /// The changed names that are not exported.
     pending: BTreeSet<Arc<str>>,
     export: Export,
 }

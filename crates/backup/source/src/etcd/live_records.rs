@@ -33,7 +33,7 @@ pub(super) struct LiveRecords {
 pub struct LiveSummary {
     /// The number of keys.
     pub key_count: u64,
-    /// Its `HashKV`.
+    /// The snapshot's `HashKV`.
     pub digest: HashKv,
     pub(super) live: LiveRecords,
 }

@@ -17,22 +17,22 @@ const LAG_MAX: u64 = 5_000;
 /// An endpoint and its status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Its URL.
+    /// The member's URL.
     pub endpoint: String,
     pub id: MemberId,
     pub cluster: ClusterId,
-    /// Its revision at the time of the request.
+    /// The member's revision at the time of the request.
     pub revision: Revision,
-    /// Its Raft term.
+    /// The member's Raft term.
     pub term: Term,
-    /// Its applied Raft index.
+    /// The member's applied Raft index.
     pub applied: u64,
-    /// Whether it is a learner; learners can't serve snapshots.
+    /// Whether the member is a learner; learners can't serve snapshots.
     pub learner: bool,
     pub leader: bool,
-    /// Whether it knows a leader.
+    /// Whether the member knows a leader.
     pub has_leader: bool,
-    /// Whether it has raised the CORRUPT alarm.
+    /// Whether the member has raised the CORRUPT alarm.
     pub corrupt: bool,
 }
 

@@ -61,13 +61,13 @@ impl Source {
         Ok(Self { client: Arc::new(client), endpoints, temp_dir })
     }
 
-    /// The same source with its own connections, for use on another runtime: a connection is bound to the runtime that
-    /// created it.
+    /// This source with its own connections, for use on another runtime: a connection is bound to the runtime that created
+    /// it.
     pub fn apart(&self) -> Self {
         Self { client: Arc::new(self.client.apart()), ..self.clone() }
     }
 
-    /// Its client, for calls that have no method here.
+    /// The source's client, for calls that have no method here.
     pub fn client(&self) -> &Client {
         &self.client
     }

@@ -36,7 +36,7 @@ impl Source {
         .await
     }
 
-    /// The same, with all metadata of each key.
+    /// Like `keys_at`, but with all metadata of each key.
     ///
     /// # Errors
     /// The source does not respond, or rejects the request.

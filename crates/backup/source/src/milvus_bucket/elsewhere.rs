@@ -26,7 +26,7 @@ pub fn segment_folder<'p>(prefix: &str, path: &'p str) -> Option<&'p str> {
     path.get(..=prefix.len() + slash)
 }
 
-/// Its IDs identify an insert log in any folder, except in that of another class.
+/// The segment's IDs identify an insert log in any folder, except in that of another class.
 fn name_by_ids(path: &str) -> Option<String> {
     let (slash, _) = path.rmatch_indices('/').nth(INSERT_LOG_IDS - 1)?;
     let is_of_rows = path.split('/').any(|part| part == INSERT_LOGS) || ObjectRoot::of_object(path).is_none();

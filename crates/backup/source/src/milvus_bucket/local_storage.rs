@@ -53,8 +53,8 @@ if !section.objects_at().is_folder() { return None; }
 }
 
 impl Nesting {
-    /// That of the Milvus with these keys on this bucket; `None` if it has none. A subfolder that exists counts
-    /// before the `known` one.
+    /// The nesting of the Milvus with these keys on this bucket; `None` if it has none. A subfolder that exists counts before
+    /// the `known` one.
     pub fn find(bucket: &Bucket, layout: &Layout, catalog: &Catalog, known: Option<String>) -> Option<Self> {
         let folder = bucket.local_folder()?;
         let is_nesting = layout.generation >= Generation::V3_0 && ReleaseFault::NestsLocalFiles.may_affect(layout);

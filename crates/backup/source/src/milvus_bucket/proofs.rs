@@ -36,14 +36,15 @@ pub fn prove(bucket: &Bucket, stat: &Stat, content: FileHash) -> Option<Proof> {
     Some(Proof::of(content, &bucket.write_id(stat)?))
 }
 
-/// The same for an object in a listing.
+/// Like `prove`, for an object in a listing.
 pub fn prove_listed(bucket: &Bucket, listed: ListedFile, content: FileHash) -> Option<Proof> {
     let ListedFile { len, etag, modified_ns } = listed;
     let modified = modified_ns.map(|ns| UNIX_EPOCH + Duration::from_nanos(ns));
     prove(bucket, &Stat { len, etag, modified, ..Stat::default() }, content)
 }
 
-/// The same for what the bucket has under a name now. `None` also if that has another length, or the request fails.
+/// Like `prove_listed`, for what the bucket has under a name now. `None` also if that has another length, or the request
+/// fails.
 pub async fn prove_current(bucket: &Bucket, name: &str, len: u64, content: FileHash) -> Option<Proof> {
     let stat = bucket.stat(name).await.ok()??;
     if stat.len == len { prove(bucket, &stat, content) } else { None }

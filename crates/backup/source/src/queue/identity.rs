@@ -100,12 +100,12 @@ pub struct MessageTime {
 }
 
 impl MessageTime {
-    /// That of a message.
+    /// The time of a message.
     pub fn of(message: &LogMessage<'_>) -> Self {
         Self { time: message.time, is_tick: message.body == Body::Tick }
     }
 
-    /// Whether it is the checkpoint's tick or an earlier one, or a later write that had arrived before that tick.
+    /// Whether the message is the checkpoint's tick or an earlier one, or a later write that had arrived before that tick.
     pub fn fits(self, checkpoint: HybridTs) -> bool {
         let lead_ms = if self.is_tick { 0 } else { ROWS_CHECKPOINT_LEAD_MAX_MS };
         self.time.unix_ms() <= checkpoint.unix_ms().saturating_add(lead_ms)
@@ -120,8 +120,8 @@ pub struct Probe<'a> {
 }
 
 impl Probe<'_> {
-    /// Whether it has the message at which a checkpoint continues. Every queue has its start, unless it shows that it has
-    /// lost that.
+    /// Whether the queue has the message at which a checkpoint continues. Every queue has its start, unless it shows that it
+    /// has lost that.
     ///
     /// # Errors
     /// The queue can't be read.

@@ -50,7 +50,7 @@ impl SeenRows {
         })
     }
 
-    /// Whether their channel has later inserts: it is in use, and will not get these rows any more.
+    /// Whether the segment's channel has later inserts: it is in use, and will not get these rows any more.
     pub fn has_passed(&self, unseen: &UnseenRows) -> bool {
         self.newest_ms.get(&unseen.channel).is_some_and(|newest_ms| *newest_ms > unseen.to_ms)
     }

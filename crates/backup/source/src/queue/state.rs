@@ -30,18 +30,18 @@ pub struct LogState {
     pub start: RowLogStart,
     /// Includes the messages of `part`.
     pub mark: RowMark,
-    /// Of those that this process has read.
+    /// The inserts that this process has read.
     pub inserts: PendingInserts,
     /// The inserts that were read of each segment.
     pub seen: SeenRows,
-    /// Whether it has copied a message that it cannot decode.
+    /// Whether the reader has copied a message that it cannot decode.
     pub has_unreadable: bool,
     /// The channels that rest at the announcement of a switch, with its target.
     pub announced: BTreeMap<String, NamedQueue>,
     claims: Claims,
     /// Whether the mark was set back, and that is not recorded yet.
     pub is_withdrawn: bool,
-    /// That of `start`.
+    /// The kind of `start`.
     kind: QueueKind,
     part: PartBuilder,
     /// The time of the newest message before `part`.
@@ -54,7 +54,7 @@ pub struct LogState {
     ticks: BTreeMap<String, HybridTs>,
     /// The time of the newest message that this process has read, not counting ticks.
     newest: HybridTs,
-    /// Whether that was later than the ticks at the last cut.
+    /// Whether the newest message was later than the ticks at the last cut.
     was_cut_before_tick: bool,
     /// The open transactions of each channel, whose rows are counted at their commit.
     transactions: BTreeMap<String, Transactions<Body>>,

@@ -44,14 +44,14 @@ pub(super) enum Step {
 /// What the checks include.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct Checks {
-    /// They run beside the running agent, with its configuration.
+    /// The checks run beside the running agent, with its configuration.
     pub(super) in_agent: bool,
     /// Each receiver of notices gets a test.
     pub(super) tests_notices: bool,
-    /// They end early if Milvus's store names another kind of queue than the configuration.
+    /// The checks end early if Milvus's store names another kind of queue than the configuration.
     #[serde(default)]
     pub(super) stops_at_other_queue: bool,
-    /// They end early if the running Milvus reports another bucket or root path than the configuration.
+    /// The checks end early if the running Milvus reports another bucket or root path than the configuration.
     #[serde(default)]
     pub(super) stops_at_other_names: bool,
 }
@@ -107,7 +107,7 @@ pub(super) struct Findings {
     /// The settings with which Milvus has started, if it reports them.
     #[serde(default)]
     pub(super) running: Option<RunningSettings>,
-    /// Those of the checked configuration.
+    /// The locations of the checked configuration.
     #[serde(default)]
     pub(super) locations: Locations,
     pub(super) warnings: Vec<String>,

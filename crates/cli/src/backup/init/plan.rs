@@ -9,9 +9,9 @@ use super::invalid;
 /// The installed agent, and what the user has asked for.
 pub(super) struct Situation {
     pub(super) state: AgentState,
-    /// Its configuration exists, and is not to be replaced.
+    /// The agent's configuration exists, and is not to be replaced.
     pub(super) keeps_files: bool,
-    /// That configuration names the requested archive.
+    /// The existing configuration names the requested archive.
     pub(super) is_same_archive: bool,
     /// The user says that the archive belongs to this Milvus.
     pub(super) is_confirmed: bool,

@@ -16,7 +16,7 @@ use crate::output::is_verbose;
 /// Time without progress after which the wait ends. It covers the pull of an image, and the minute for which a new
 /// agent waits for its predecessor.
 const STALL_LIMIT: Duration = Duration::from_secs(300);
-/// The same for an agent that is running and has a critical alarm.
+/// Like `STALL_LIMIT`, for an agent that is running and has a critical alarm.
 const ALARM_LIMIT: Duration = Duration::from_secs(90);
 /// Pause between two queries; each starts several programs.
 const POLL: Duration = Duration::from_secs(3);

@@ -12,7 +12,7 @@ use crate::progress::Output;
 use crate::progress::workers::WorkerOutput;
 
 impl Init {
-    /// Their number, if there are several.
+    /// The number of workers, if there are several.
     pub(super) fn count_workers(&self) -> Option<u32> {
         self.workers.filter(|count| *count > 1)
     }

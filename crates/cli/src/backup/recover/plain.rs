@@ -78,7 +78,7 @@ let Some(file) = COMPOSE_FILES.into_iter().find(runs_milvus) else { return Ok(()
         )))
     }
 
-    /// It comes first, since the rest of a dry run needs these programs. That rest also reports an unreadable archive.
+    /// This list comes first, since the rest of a dry run needs these programs. That rest also reports an unreadable archive.
     async fn print_needed_programs(&self, archive: &Archive, timeline: Option<TimelineId>) {
         let programs = recovery::list_needed_programs(archive, timeline).await.unwrap_or_default();
         if !programs.is_empty() {

@@ -13,7 +13,7 @@ pub(crate) struct Element<'a> {
     /// The name of the enclosing element; empty for the root.
     pub(crate) parent: &'a str,
     pub(crate) name: &'a str,
-    /// Its text, without that of nested elements.
+    /// The element's text, without that of nested elements.
     pub(crate) text: String,
     /// Whether Azure percent-encoded the text because it contains characters that XML does not allow.
     pub(crate) is_escaped: bool,

@@ -85,7 +85,7 @@ impl Bucket {
         self.read_back(key, hash).await.map(|read| (read.len, read.hash))
     }
 
-    /// The same, for a comparison with a recorded hash of this kind.
+    /// Like `hash`, for a comparison with a recorded hash of this kind.
     ///
     /// # Errors
     /// See [`Bucket::read_stream`].

@@ -93,7 +93,7 @@ pub struct Bucket {
 #[derive(Clone)]
 pub(crate) struct Shared {
     pub(crate) body: Arc<dyn ObjectStore>,
-    /// The same store as `body`, if that shows subfolders of another.
+    /// The store of `body`, if that shows subfolders of another.
     subfolders: Option<Arc<subfolders::Subfolders>>,
     /// The address without prefix and secrets, for messages.
     place: String,
@@ -154,7 +154,7 @@ impl Bucket {
         }
     }
 
-    /// Whether it shows a versioned bucket as it was at an earlier time.
+    /// Whether the bucket shows a versioned bucket as it was at an earlier time.
     pub fn is_earlier_state(&self) -> bool {
         self.shared.is_earlier_state
     }

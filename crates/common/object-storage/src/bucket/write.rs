@@ -301,11 +301,11 @@ impl Bucket {
 #[derive(Debug, Clone, Copy)]
 enum Length {
     Exact(u64),
-    /// It is the compressed or encrypted form of so many bytes.
+    /// The content is the compressed or encrypted form of so many bytes.
     Sealed {
         plain_len: u64,
     },
-    /// It must fit into [`PARTS_MAX`] parts of the usual size.
+    /// The content must fit into [`PARTS_MAX`] parts of the usual size.
     Unknown,
 }
 

@@ -43,7 +43,7 @@ fn identify(store: &StoreId, stat: &Stat) -> Option<String> {
     }
 }
 
-/// That of a multipart upload is followed by the number of parts.
+/// The entity tag of a multipart upload is followed by the number of parts.
 fn is_digest(tag: &str) -> bool {
     let digits = tag.split('-').next().unwrap_or_default();
     digits.len() >= DIGEST_DIGITS_MIN

@@ -12,7 +12,7 @@ const CORRECT_IDENTITY: &str = "correct or renew this identity, or name another 
 
 /// One way to get credentials.
 pub(super) struct Candidate<C> {
-    /// Its name in messages.
+    /// The name of this source in messages.
     what: String,
     standing: Standing,
     provider: Box<dyn ProvideCredentialDyn<Credential = C>>,
@@ -23,11 +23,11 @@ pub(super) struct Candidate<C> {
 pub(super) enum Standing {
     /// A setting, a variable or a file names it.
     Named,
-    /// Its provider knows whether it is named, and otherwise returns nothing.
+    /// The identity's provider knows whether it is named, and otherwise returns nothing.
     NamedIfPresent,
     /// The machine may have it, and nobody has asked for it.
     Ambient,
-    /// The same for a service that may not respond yet, in the first seconds of a pod.
+    /// Like `Ambient`, for a service that may not respond yet, in the first seconds of a pod.
     AmbientInPod,
 }
 

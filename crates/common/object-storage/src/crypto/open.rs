@@ -99,7 +99,7 @@ async fn unlock<E: Send + 'static>(
 
 /// The bytes inside the outer layers of a file.
 enum Content<E> {
-    /// They are decrypted without a further copy.
+    /// The chunks are decrypted without a further copy.
     Chunks(Box<Payload<StoredReader<E>>>),
     Reader(Box<dyn Read + Send>),
 }

@@ -36,7 +36,7 @@ impl Rings {
 }
 
 impl Identities {
-    /// The same keys, with a source of key rings. It is called only when no key matches a file.
+    /// These keys, with a source of key rings. It is called only when no key matches a file.
     #[must_use]
     pub fn with_rings(
         &self,

@@ -52,7 +52,7 @@ pub struct CopyStep {
 /// An object to delete from the target because the source does not have it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Removal {
-    /// Its name.
+    /// The object's name.
     pub key: String,
     /// Length in bytes.
     pub len: u64,
@@ -82,7 +82,7 @@ impl fmt::Display for Side {
 pub struct Gap {
     /// The side that contains it.
     pub side: Side,
-    /// Its name, with unprintable parts replaced.
+    /// The object's name, with unprintable parts replaced.
     pub name: String,
     /// Why it is skipped.
     pub why: String,
@@ -97,7 +97,7 @@ pub struct MirrorPlan {
     pub removals: Vec<Removal>,
     /// Number of objects that are already equal.
     pub same: u64,
-    /// Their total size in bytes.
+    /// The total size of the equal objects in bytes.
     pub same_bytes: u64,
     /// Number of objects that only the target has and that are kept because deletion was not requested.
     pub extra: u64,

@@ -54,7 +54,7 @@ pub(super) fn is_part_of(root: &str, name: &str) -> bool {
 pub(super) struct Record {
     /// The ID of its archive.
     pub(super) archive: String,
-    /// Whether it adds data. Others, such as the result of a verification, are also written to a mere copy.
+    /// Whether the record adds data. Others, such as the result of a verification, are also written to a mere copy.
     pub(super) adds_data: bool,
 }
 

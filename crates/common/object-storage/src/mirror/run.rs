@@ -42,7 +42,7 @@ pub struct Options {
 /// An object that could not be copied, compared or deleted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Failure {
-    /// Its name.
+    /// The object's name.
     pub key: String,
     /// Stable identifier of the error kind.
     pub kind: &'static str,
@@ -55,7 +55,7 @@ pub struct Failure {
 pub struct Report {
     /// Number of copied objects.
     pub copied: u64,
-    /// Their total size in bytes.
+    /// The total size of the copied objects in bytes.
     pub copied_bytes: u64,
     /// Bytes that this process transferred. The rest was copied server-side.
     pub moved_bytes: u64,

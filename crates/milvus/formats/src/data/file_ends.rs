@@ -30,7 +30,7 @@ const BM25_TERM_LEN: u64 = 8;
 pub enum FileEnd {
     /// The file ends as its format requires.
     Intact,
-    /// Its end is missing, or it has zeros in place of its content, as after a power failure.
+    /// The file's end is missing, or it has zeros in place of its content, as after a power failure.
     Cut,
     /// The format is not known, or does not mark its end.
     Unknown,

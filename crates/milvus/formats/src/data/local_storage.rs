@@ -45,7 +45,7 @@ pub enum LocalLayout {
 }
 
 impl LocalLayout {
-    /// That of the release that has last started on these keys. `is_migrated`: the folder has a [`MIGRATION_LOCK`].
+    /// The layout of the release that has last started on these keys. `is_migrated`: the folder has a [`MIGRATION_LOCK`].
     pub fn of(layout: &Layout, is_migrated: bool) -> Self {
         let started = layout.last_started.as_deref();
         let may_nest = started.is_some_and(|version| ReleaseFault::NestsLocalFiles.may_affect_version(version));
@@ -66,7 +66,7 @@ pub struct NestedFiles {
 }
 
 impl NestedFiles {
-    /// Those of the Milvus with these segments.
+    /// The nested files of the Milvus with these segments.
     pub fn of(catalog: &Catalog) -> Self {
         let segments = catalog.segments.iter();
         let older = segments.filter(|(_, one)| one.has_key && one.storage_version < ARROW_STORAGE_VERSION);

@@ -246,7 +246,7 @@ impl ObjectName {
         matches!(self, ObjectName::AnalyzeStats(..))
     }
 
-    /// Whether it lists other objects.
+    /// Whether the object lists other objects.
     pub fn is_document(&self) -> bool {
         matches!(self, ObjectName::Document(..))
     }

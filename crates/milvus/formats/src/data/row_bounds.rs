@@ -19,7 +19,7 @@ pub fn rows_expire<'p>(mut properties: impl Iterator<Item = (&'p str, &'p str)>)
 /// What Milvus was given for one collection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GivenRows {
-    /// The rows in its segments, including deleted ones.
+    /// The rows in the collection's segments, including deleted ones.
     pub stored: u64,
     /// The rows that Milvus reads from its queue.
     pub replayed: u64,
@@ -48,7 +48,8 @@ impl GivenRows {
         least..=*self.estimate(counting).end()
     }
 
-    /// The same if no key occurs twice. A count outside of these bounds needs [`GivenRows::live`] before it is a fault.
+    /// Like `bound`, but if no key occurs twice. A count outside of these bounds needs [`GivenRows::live`] before it is a
+    /// fault.
     pub fn estimate(&self, counting: Counting) -> RangeInclusive<u64> {
         let inserted = self.stored.saturating_add(self.replayed);
         let remaining = self.live.unwrap_or(inserted.saturating_sub(self.deletes));

@@ -134,7 +134,7 @@ impl Broadcast {
         Self::of_message(&read_properties(value)).unwrap_or(unknown)
     }
 
-    /// The same if the task is not finished.
+    /// Reads the value of a task, if the task is not finished.
     #[must_use]
     pub fn of_open_task(value: &[u8]) -> Option<Self> {
         (!is_finished_task(value)).then(|| Self::of_task(value))
@@ -148,7 +148,7 @@ impl BroadcastKind {
         matches!(self, Self::DropCollection | Self::DropPartition(_) | Self::Truncate)
     }
 
-    /// Whether it begins or ends work whose own keys tell how far that has come.
+    /// Whether the broadcast begins or ends work whose own keys tell how far that has come.
     #[must_use]
     pub fn is_of_job(self) -> bool {
         matches!(self, Self::Job | Self::CommitImport(_) | Self::RollbackImport(_))

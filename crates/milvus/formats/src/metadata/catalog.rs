@@ -92,9 +92,9 @@ pub struct Collection {
 /// Why the rows of a collection cannot be brought back into a running Milvus.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ImportObstacle {
-    /// It is an external collection.
+    /// The collection is an external collection.
     External,
-    /// Its database is encrypted.
+    /// The collection's database is encrypted.
     Encrypted,
     /// A field has an unknown type.
     UnknownType,

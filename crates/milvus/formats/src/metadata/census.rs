@@ -39,7 +39,7 @@ pub const IDLE_CHECKPOINT_AGE_MAX_MS: u64 = 80_000;
 #[derive(Clone, Debug, Default)]
 pub struct Census {
     collections: BTreeMap<CollectionKey, LiveCollection>,
-    /// Those that a restore is importing, or has replaced.
+    /// The collections that a restore is importing, or has replaced.
     out_of_service: BTreeSet<CollectionKey>,
     /// By metadata prefix, such as `by-dev/meta`.
     instances: BTreeMap<String, Instance>,
@@ -53,7 +53,7 @@ pub struct WriteState {
     /// The `etcd.rootPath` of its Milvus.
     pub root: String,
     pub id: CollectionId,
-    /// Its name in Milvus's API.
+    /// The collection's name in Milvus's API.
     pub name: CollectionName,
     /// The oldest checkpoint of its channels: all writes up to it are in object storage.
     pub checkpoint: HybridTs,
@@ -61,7 +61,7 @@ pub struct WriteState {
     pub clock_ms: u64,
     /// Milvus has saved that clock, so no accepted write has a later time. Otherwise it is only the newest checkpoint.
     pub is_clock_saved: bool,
-    /// Whether it has a growing or sealed segment.
+    /// Whether the collection has a growing or sealed segment.
     pub has_open_segment: bool,
 }
 
@@ -69,7 +69,7 @@ pub struct WriteState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DoubledSegment {
     pub collection: CollectionId,
-    /// Its ID.
+    /// The segment's ID.
     pub segment: SegmentId,
     /// The first binlog that repeats another.
     pub binlog: LogId,
@@ -79,7 +79,7 @@ pub struct DoubledSegment {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShrunkSegment {
     pub collection: CollectionId,
-    /// Its ID.
+    /// The segment's ID.
     pub segment: SegmentId,
     /// The rows that the key has lost.
     pub rows: u64,
@@ -225,9 +225,9 @@ if instance.repeated_binlogs.contains_key(&ids) { return None; }
         self.collections.len() as u64
     }
 
-    /// The same without the temporary and the replaced collections of restores, whose drop is no loss. A replacement
-    /// counts from the moment at which the replaced collection has given up the name. A collection counts only until
-    /// the first step of its drop, so that the revision before a decrease has all of it.
+    /// Like `count`, but without the temporary and the replaced collections of restores, whose drop is no loss. A replacement
+    /// counts from the moment at which the replaced collection has given up the name. A collection counts only until the
+    /// first step of its drop, so that the revision before a decrease has all of it.
     pub fn count_in_service(&self) -> u64 {
         let names = || self.out_of_service.iter().map(|key| self.collections[key].full_name.as_str());
         let is_between_names = |target: &&str| {

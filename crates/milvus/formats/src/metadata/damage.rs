@@ -28,7 +28,7 @@ pub struct DamagedCollection {
     pub id: Option<CollectionId>,
     /// The name with the database.
     pub name: String,
-    /// Whether it is loaded. It then serves queries from memory until it is loaded again.
+    /// Whether the collection is loaded. It then serves queries from memory until it is loaded again.
     pub loaded: bool,
     /// Whether the damage keeps Milvus from loading it.
     pub cannot_load: bool,
@@ -41,10 +41,10 @@ pub struct DamagedCollection {
 pub struct DamagedSegment {
     /// `None` for files of no segment.
     pub id: Option<SegmentId>,
-    /// The same with collection and partition; `None` also if the segment is dropped, and kept for a snapshot.
+    /// The segment with its collection and partition; `None` also if the segment is dropped, and kept for a snapshot.
     #[serde(skip)]
     pub live: Option<SegmentPath>,
-    /// Its rows in the bucket, including deleted ones.
+    /// The segment's rows in the bucket, including deleted ones.
     pub rows: i64,
     /// The deletes that it holds for rows of other segments.
     pub deletes_of_others: i64,
@@ -58,7 +58,7 @@ pub struct DamagedSegment {
 pub struct DamagedFile {
     /// The path in the bucket.
     pub path: String,
-    /// Its kind.
+    /// The file's kind.
     pub class: ObjectClass,
     /// What is wrong.
     pub fault: Fault,
@@ -75,7 +75,7 @@ pub struct DamagedFile {
     /// [`Instance::group_damage`].
     #[serde(skip)]
     pub snapshots: Vec<String>,
-    /// It has the statistics of one flush, and the segment also has merged ones, which Milvus reads instead.
+    /// The file has the statistics of one flush, and the segment also has merged ones, which Milvus reads instead.
     #[serde(skip)]
     pub(crate) is_superseded: bool,
 }
@@ -84,11 +84,11 @@ pub struct DamagedFile {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Fault {
-    /// It does not exist.
+    /// The file does not exist.
     Missing,
-    /// It is too short, or too long.
+    /// The file is too short, or too long.
     WrongSize,
-    /// Its hash differs from the archived one.
+    /// The file's hash differs from the archived one.
     OtherContent,
 }
 

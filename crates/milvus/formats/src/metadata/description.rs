@@ -96,7 +96,7 @@ pub struct CollectionDescription {
 pub struct SegmentCounts {
     /// Segments in use that hold rows or deletes.
     pub live: u64,
-    /// Of these, segments that are not flushed; their latest rows are only in the queue.
+    /// The live segments that are not flushed; their latest rows are only in the queue.
     pub growing: u64,
     /// Dropped segments that are not yet deleted.
     pub dropped: u64,

@@ -51,9 +51,9 @@ pub struct Import {
 pub enum ImportStage {
     /// Milvus reads its files, or sorts or indexes its segments.
     Running,
-    /// Its segments are complete, and hidden until its commit.
+    /// The import's segments are complete, and hidden until its commit.
     Uncommitted,
-    /// Its rows belong to the collection, although the keys of some shards may still hide them.
+    /// The import's rows belong to the collection, although the keys of some shards may still hide them.
     Committed(ImportCommit),
 }
 
@@ -77,7 +77,7 @@ pub struct ImportKeys {
 }
 
 impl Import {
-    /// Its commit, if it has one.
+    /// The import's commit, if it has one.
     #[must_use]
     pub fn commit(&self) -> Option<&ImportCommit> {
         match &self.stage {

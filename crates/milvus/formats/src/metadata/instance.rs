@@ -14,11 +14,11 @@ use crate::metadata::value::{SegmentState, Value};
 /// The metadata of one Milvus at one revision.
 #[derive(Clone, Debug)]
 pub struct Instance {
-    /// Its prefixes and release.
+    /// The instance's prefixes and release.
     pub layout: Layout,
-    /// Its collections and segments.
+    /// The instance's collections and segments.
     pub catalog: Catalog,
-    /// Its objects. The caller adds those that documents list.
+    /// The instance's objects. The caller adds those that documents list.
     pub references: References,
     /// The sizes of indexes that consist of one file.
     index_bytes: BTreeMap<(SegmentPath, BuildId), u64>,

@@ -122,7 +122,8 @@ pub enum Key {
     BroadcastTask(String),
     /// `streamingcoord-meta/version…` and `cchannel…` (2.6): the part after `streamingcoord-meta/`.
     StreamingCoord(String),
-    /// The same for `replicate-configuration` and `replicating-pchannel/…`: replication to or from another cluster.
+    /// Like `StreamingCoord`, for `replicate-configuration` and `replicating-pchannel/…`: replication to or from another
+    /// cluster.
     Replication(String),
     /// `streamingnode-meta/wal/…` (2.6): WAL metadata of a physical channel.
     Wal(String, WalKey),

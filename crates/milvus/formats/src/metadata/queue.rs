@@ -97,7 +97,7 @@ impl QueueEvidence {
 }
 
 impl QueueKind {
-    /// Its `WALName` in Milvus.
+    /// The queue's `WALName` in Milvus.
     pub(crate) fn number(self) -> u64 {
         match self {
             QueueKind::RocksMq => 1,
@@ -177,7 +177,7 @@ impl QueueKind {
         Self::deserialize(StrDeserializer::<serde::de::value::Error>::new(setting)).ok()
     }
 
-    /// Whether it is a server of its own. Its topics cannot be moved aside, and keep far more than Milvus needs.
+    /// Whether the queue is a server of its own. Its topics cannot be moved aside, and keep far more than Milvus needs.
     pub fn is_broker(self) -> bool {
         match self {
             QueueKind::Kafka | QueueKind::Pulsar => true,
@@ -209,7 +209,7 @@ impl QueueKind {
         }
     }
 
-    /// Whether it has keys of its own in etcd, without which a channel does not exist.
+    /// Whether the queue has keys of its own in etcd, without which a channel does not exist.
     pub fn has_keys(self) -> bool {
         match self {
             QueueKind::Woodpecker => true,

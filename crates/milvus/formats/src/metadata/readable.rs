@@ -46,7 +46,7 @@ impl Readable {
         Self { format, text }
     }
 
-    /// The same, unless a word in the key or the value suggests a secret.
+    /// Like `of`, unless a word in the key or the value suggests a secret.
     pub fn without_secrets(key: &[u8], value: &[u8]) -> Self {
         if suggests_secret(&String::from_utf8_lossy(key)) || suggests_secret(&String::from_utf8_lossy(value)) {
             return Self { format: Format::Hidden, text: String::new() };

@@ -74,7 +74,7 @@ impl Rebuild {
         }
     }
 
-    /// Those of `all` that change this key.
+    /// The rebuilds of `all` that change this key.
     pub(crate) fn select(all: &BTreeSet<Self>, key: &Key) -> Vec<Self> {
         let candidates = match *key {
             Key::SegmentIndex(segment, build) => vec![Self::Index(segment, build)],

@@ -35,7 +35,7 @@ pub struct Rollback {
 enum Scope {
     /// All keys of a collection.
     Collection(CollectionId),
-    /// Its schema, its load and its grants.
+    /// The collection's schema, its load and its grants.
     Definition(CollectionId),
     /// Users, roles and grants.
     Access,

@@ -27,7 +27,7 @@ impl Roots {
         Roots { root: root.into(), meta: "meta".into(), kv: "kv".into(), woodpecker: None }
     }
 
-    /// The same prefixes below another `etcd.rootPath`. Woodpecker's prefix moves too, unless it is top-level.
+    /// These prefixes below another `etcd.rootPath`. Woodpecker's prefix moves too, unless it is top-level.
     pub fn moved_to(&self, root: impl Into<String>) -> Roots {
         let root = root.into();
         let moved = Roots { root, ..self.clone() };
@@ -44,7 +44,8 @@ impl Roots {
         if prefix == self.root { Some("") } else { below_root(prefix, &self.root) }
     }
 
-    /// The same, with Woodpecker's keys where Milvus 3.0 puts them for this value of `woodpecker.meta.prefix`.
+    /// These roots, with Woodpecker's keys where Milvus 3.0 puts them for this value of
+    /// `woodpecker.meta.prefix`.
     #[must_use]
     pub fn with_woodpecker_setting(self, setting: &str) -> Roots {
         let prefix = clean_root(&join(&self.root, setting.trim_start_matches('/')));

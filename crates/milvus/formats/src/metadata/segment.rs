@@ -29,7 +29,7 @@ pub struct Segment {
     pub has_manifest: bool,
     /// The segments from which it was compacted.
     pub compacted_from: Vec<SegmentId>,
-    /// Whether it was created by compaction.
+    /// Whether the segment was created by compaction.
     pub by_compaction: bool,
     /// Whether a compaction replaced it.
     pub compacted: bool,
@@ -87,7 +87,7 @@ impl SegmentTable {
         self.0.iter()
     }
 
-    /// The same without the paths.
+    /// Like `iter`, but without the paths.
     pub fn values(&self) -> impl Iterator<Item = Segment> {
         self.0.values()
     }
@@ -201,7 +201,7 @@ fn is_visible(info: &proto::SegmentInfo) -> bool {
     !info.is_fake && !info.is_importing && !is_unpublished(info)
 }
 
-/// Whether it is a result of a clustering compaction that Milvus does not use yet, and never will if that fails.
+/// Whether the segment is a result of a clustering compaction that Milvus does not use yet, and never will if that fails.
 pub(crate) fn is_unpublished(info: &proto::SegmentInfo) -> bool {
     info.is_invisible && info.created_by_compaction
 }

@@ -69,7 +69,7 @@ pub struct SnapshotJobs {
 pub struct UnfinishedRestore {
     #[serde(skip)]
     pub collection_id: CollectionId,
-    /// Its name, with its database.
+    /// The collection's name, with its database.
     pub collection: String,
     /// The name of the snapshot, and that of its collection. `None` for an export, and if the keys do not tell.
     pub snapshot: Option<(String, String)>,

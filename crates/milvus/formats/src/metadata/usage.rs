@@ -23,7 +23,7 @@ pub struct Usage {
     pub dropped: Sum,
     /// Objects in Milvus's folders that no metadata names, without the recent ones.
     pub unreferenced: Sum,
-    /// Such objects that were just written, so that metadata may name them soon.
+    /// Unreferenced objects that were just written, so that metadata may name them soon.
     pub recent: Sum,
     /// Objects outside of Milvus's folders of data, by folder.
     pub other: BTreeMap<String, Sum>,
@@ -41,15 +41,15 @@ pub struct Usage {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct CollectionUsage {
     pub id: CollectionId,
-    /// Its name with the database; `None` if it no longer exists.
+    /// The collection's name with the database; `None` if it no longer exists.
     pub name: Option<String>,
     /// The objects that it needs.
     pub in_use: Sum,
-    /// The same by kind of file.
+    /// The objects in use, by kind of file.
     pub kinds: BTreeMap<ObjectClass, Sum>,
-    /// Its part of [`Usage::dropped`].
+    /// The collection's part of [`Usage::dropped`].
     pub dropped: Sum,
-    /// Its part of [`Usage::unreferenced`], as far as paths tell.
+    /// The collection's part of [`Usage::unreferenced`], as far as paths tell.
     pub unreferenced: Sum,
 }
 

@@ -108,7 +108,7 @@ pub(crate) fn read_number(message: &[u8], number: u32) -> u64 {
     values.last().unwrap_or(0)
 }
 
-/// The same for an ID, which may be negative.
+/// Like `read_number`, for an ID, which may be negative.
 pub(crate) fn read_id(message: &[u8], number: u32) -> i64 {
     read_number(message, number).cast_signed()
 }

@@ -28,7 +28,7 @@ pub(crate) fn files() -> BTreeMap<String, Bytes> {
     read_segment(&["sorted"], 3)
 }
 
-/// The same rows in two sets of files, without values of `terms`, and with replaced ones of `note`.
+/// These rows in two sets of files, without values of `terms`, and with replaced ones of `note`.
 pub(crate) fn backfilled_files() -> BTreeMap<String, Bytes> {
     read_segment(&["sorted", "flushed", "backfilled"], 3)
 }

@@ -175,7 +175,7 @@ async fn delete_old(
 struct Known {
     name: BackupName,
     made_ms: u64,
-    /// Whether it is complete.
+    /// Whether the backup is complete.
     counts: bool,
     /// Whether collections are missing.
     partial: bool,

@@ -48,9 +48,9 @@ pub struct StorageSettings {
 /// A directory that Milvus sees under another path, as in a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Volume {
-    /// Its path on this host: `milvus.storage.rootPath`.
+    /// The volume's path on this host: `milvus.storage.rootPath`.
     on_host: PathBuf,
-    /// Its path for Milvus: `milvus.storage.localPath`.
+    /// The volume's path for Milvus: `milvus.storage.localPath`.
     in_milvus: PathBuf,
 }
 
@@ -106,7 +106,7 @@ impl StorageSettings {
         Ok(bucket.with_subfolders(list_subfolders(&in_milvus.to_string_lossy()), may_be_nested))
     }
 
-    /// The same storage with another bucket or root path; an empty argument keeps the current value.
+    /// This storage with another bucket or root path; an empty argument keeps the current value.
     ///
     /// # Errors
     /// The bucket name is invalid.

@@ -57,7 +57,7 @@ pub(crate) struct Head {
     /// An error that resuming can't fix.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) wrong: Option<String>,
-    /// Whether its number of rows could be checked only within a range.
+    /// Whether the collection's number of rows could be checked only within a range.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_bounded: bool,
     /// The ID of the collection that this one replaces, from just before the renaming until it is dropped.

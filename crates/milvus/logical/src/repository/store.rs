@@ -59,7 +59,7 @@ pub enum State {
     Running(String),
     /// Interrupted: `create` resumes it, `delete` removes it.
     Incomplete,
-    /// Its metadata can't be read, for this reason.
+    /// The backup's metadata can't be read, for this reason.
     Damaged(String),
 }
 

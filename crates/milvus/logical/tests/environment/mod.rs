@@ -30,7 +30,7 @@ pub(crate) async fn world() -> World {
     world_over(Bucket::memory(), "memory:").await
 }
 
-/// The same in a named bucket, which can be opened again.
+/// Like `world`, but in a named bucket, which can be opened again.
 pub(crate) async fn world_in(name: &str) -> World {
     let url = format!("memory:{name}");
     world_over(Bucket::at(&url).unwrap(), &url).await
@@ -139,7 +139,7 @@ pub(crate) async fn served(world: &World, token: Option<&str>) -> String {
     serving(world, token).await.0
 }
 
-/// The same, with a handle to stop it.
+/// Like `served`, but with a handle to stop it.
 pub(crate) async fn serving(
     world: &World,
     token: Option<&str>,

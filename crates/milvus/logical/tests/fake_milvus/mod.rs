@@ -100,7 +100,7 @@ struct State {
     flushes: usize,
     /// Imports over REST.
     asked: Vec<Asked>,
-    /// Whether it replicates, and so refuses imports that commit themselves.
+    /// Whether Milvus replicates, and so refuses imports that commit themselves.
     replicates: bool,
     /// The imports that wait for their commit.
     uncommitted: Vec<i64>,

@@ -10,7 +10,7 @@ use tonic::{Request, Response, Status};
 
 type Answer<T> = Result<Response<T>, Status>;
 
-/// Its keys; if empty, it rejects the login.
+/// The fake etcd's keys; if empty, it rejects the login.
 #[derive(Default)]
 pub(crate) struct Etcd(pub(crate) BTreeMap<String, Vec<u8>>);
 

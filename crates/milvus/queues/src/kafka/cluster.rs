@@ -31,7 +31,7 @@ pub(super) enum Offset {
 /// Connections are opened when they are needed. A failed or canceled request drops its own.
 pub(super) struct Cluster {
     pub(super) config: KafkaConfig,
-    /// The one of `brokers` that has responded first.
+    /// The broker of `brokers` that has responded first.
     bootstrap: Option<Connection>,
     /// By address.
     brokers: HashMap<String, Connection>,
@@ -147,7 +147,7 @@ impl Cluster {
         Ok(Some(partition.offset))
     }
 
-    /// The same through a change of leader.
+    /// Like `read_offset`, but through a change of leader.
     pub(super) async fn await_offset(&mut self, topic: &str, offset: Offset) -> Result<Option<i64>> {
         let mut retries = Retries::new();
         loop {

@@ -8,7 +8,7 @@ use super::connection::check;
 use super::topics::check_creatable;
 use crate::{Result, limits};
 
-/// Those that the user may describe.
+/// The topics that the user may describe.
 pub(super) async fn list_topics(cluster: &mut Cluster) -> Result<Vec<String>> {
     let metadata = cluster.call_any(&MetadataRequest::default().with_topics(None)).await?;
     let topics = metadata.topics.iter().filter(|topic| exists(topic));

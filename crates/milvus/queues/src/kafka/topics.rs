@@ -223,7 +223,7 @@ async fn read_topic_settings(cluster: &mut Cluster, topic: &str) -> Result<Setti
     collect_settings(response, &format!("the settings of {}", cluster.name_topic(topic)))
 }
 
-/// Those of the first broker that responds.
+/// The settings of the first broker that responds.
 async fn read_broker_settings(cluster: &mut Cluster) -> Result<Settings> {
     let metadata = cluster.describe(&[]).await?;
     let mut failure = Error::unavailable("Kafka lists no broker");

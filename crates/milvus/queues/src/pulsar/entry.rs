@@ -15,7 +15,7 @@ use crate::{Error, ErrorKind, Message, Result, limits};
 pub(super) struct Delivery {
     pub(super) position: Position,
     pub(super) message: Message,
-    /// Whether it is the first one of its producer, as that at the beginning of a topic is.
+    /// Whether the message is the first one of its producer, as that at the beginning of a topic is.
     pub(super) is_first_sent: bool,
 }
 

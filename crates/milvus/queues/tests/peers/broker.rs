@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 const START_LIMIT: Duration = Duration::from_secs(240);
 
-/// It is killed on drop.
+/// The broker is killed on drop.
 pub(crate) struct TestBroker {
     pub(crate) broker: Broker,
     child: Option<Child>,
@@ -17,7 +17,7 @@ pub(crate) struct TestBroker {
 }
 
 impl TestBroker {
-    /// It does not run yet.
+    /// The broker does not run yet.
     pub(crate) fn new(product: Product) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let ports = [(); 3].map(|()| ports::free().unwrap());

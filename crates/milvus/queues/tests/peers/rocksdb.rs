@@ -15,7 +15,7 @@ use crate::scripts::Peer;
 const START: &[u8] = &[0; 8];
 const PAYLOAD_WORDS: usize = 100;
 
-/// Its memory holds about 70 messages, so it flushes and compacts all the time.
+/// The database's memory holds about 70 messages, so it flushes and compacts all the time.
 fn open_rocksdb(path: &Path) -> Peer {
     Peer::start("rocksdb_shell.py", "librocksdb.so.6", &[path.to_str().unwrap(), "65536"]).0
 }

@@ -15,14 +15,14 @@ use crate::replacement::{Step, is_new_learner};
 /// The request of a member without data, with what the leader knows beside the members.
 #[derive(Debug, Clone)]
 pub struct JoinRequest<'a> {
-    /// Its old self. It is named, so that a delayed request cannot remove the successor.
+    /// The joining member's old self. It is named, so that a delayed request cannot remove the successor.
     pub replaces: Option<MemberId>,
     pub peer_urls: &'a [String],
     /// An unused ID for the learner.
     pub new_id: MemberId,
     /// Members that are connected to the leader, including the leader.
     pub connected: &'a [MemberId],
-    /// Those that have been so for a while.
+    /// The connected members that have been so for a while.
     pub healthy: &'a [MemberId],
     /// Maximum number of learners.
     pub learners_max: usize,
@@ -31,7 +31,7 @@ pub struct JoinRequest<'a> {
 /// Why a member cannot join now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum JoinRefusal {
-    /// Its old self is running.
+    /// The joining member's old self is running.
     StillConnected,
     /// The others are no healthy quorum of all voters.
     NoQuorum,

@@ -15,13 +15,13 @@ use crate::roster::{Mark, Mismatch, Stage};
 pub enum Probe {
     /// Nothing, or that it is not ready to found a cluster.
     Unavailable,
-    /// It has no data, knows of none, and would found this cluster.
+    /// The member has no data, knows of none, and would found this cluster.
     Empty(ClusterId),
-    /// It has a data directory.
+    /// The member has a data directory.
     Store {
         /// What it knows.
         answer: Box<Answer>,
-        /// Whether it knows a leader.
+        /// Whether the member knows a leader.
         has_leader: bool,
     },
 }
@@ -29,23 +29,23 @@ pub enum Probe {
 /// What is known about the backup's archive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Archive {
-    /// It has no backup, or none is configured.
+    /// The archive has no backup, or none is configured.
     Empty,
-    /// It has a backup.
+    /// The archive has a backup.
     HasData,
-    /// It was not read yet, or cannot be read.
+    /// The archive was not read yet, or cannot be read.
     Unknown,
 }
 
 /// A member without data.
 #[derive(Debug, Clone)]
 pub struct EmptyMember {
-    /// Its entry in the list.
+    /// The member's entry in the list.
     pub own: Member,
     /// The cluster that the listed members would found.
     pub cluster: ClusterId,
     pub archive: Archive,
-    /// It has evidence that the cluster has run before.
+    /// The member has evidence that the cluster has run before.
     pub knows_of_cluster: bool,
 }
 
@@ -65,7 +65,7 @@ pub enum Start {
     /// Asks the leader for a new ID.
     Join {
         cluster: ClusterId,
-        /// Its old self, which must be removed first.
+        /// The member's old self, which must be removed first.
         replaces: Option<MemberId>,
     },
     /// Asks again later.

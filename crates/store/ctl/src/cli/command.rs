@@ -5,7 +5,7 @@ use super::flag::{Flag, HELP};
 /// A command or a group of commands. `R` is what runs it, usually a function.
 pub struct Command<R: 'static> {
     pub name: &'static str,
-    /// Its arguments, for the help page.
+    /// The command's arguments, for the help page.
     pub arguments: &'static str,
     /// One-line description.
     pub short: &'static str,
@@ -19,7 +19,7 @@ pub struct Command<R: 'static> {
     pub children: &'static [Command<R>],
     /// What runs it; `None` for groups, which print their help page.
     pub run: Option<R>,
-    /// Whether it is left out of help pages and suggestions.
+    /// Whether the command is left out of help pages and suggestions.
     pub hidden: bool,
     /// What to use instead, if the command is deprecated.
     pub deprecated: Option<&'static str>,
@@ -42,7 +42,7 @@ impl<R> Command<R> {
         }
     }
 
-    /// Its own flags, without the inherited ones.
+    /// The command's own flags, without the inherited ones.
     pub(super) fn own_flags(&self) -> impl Iterator<Item = &'static Flag> + use<R> {
         self.flags.iter().chain(self.persistent)
     }

@@ -62,7 +62,7 @@ pub struct Flag {
     pub usage: &'static str,
     /// Whether the command needs it.
     pub required: bool,
-    /// Whether it is left out of help pages.
+    /// Whether the flag is left out of help pages.
     pub hidden: bool,
 }
 

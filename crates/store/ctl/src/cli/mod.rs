@@ -37,7 +37,7 @@ pub struct Program<R: 'static> {
 pub struct Invocation<R: 'static> {
     /// What runs the command.
     pub run: R,
-    /// Its arguments and flags.
+    /// The command's arguments and flags.
     pub parsed: Parsed,
     /// The command with its ancestors.
     pub path: CommandPath<R>,

@@ -19,9 +19,9 @@ const ADDED_SINCE_3_5: [&str; 7] = [
 /// The release of etcd whose columns the formats `simple` and `table` have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Columns {
-    /// Those of etcd 3.5.1, and of Eyrie's first release.
+    /// The columns of etcd 3.5.1, and of Eyrie's first release.
     V3_5,
-    /// Those of etcd 3.6 and 3.7.
+    /// The columns of etcd 3.6 and 3.7.
     V3_7,
 }
 

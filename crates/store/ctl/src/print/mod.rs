@@ -64,7 +64,7 @@ impl Format {
 pub(crate) struct Health {
     /// The endpoint as given by the user.
     pub(crate) endpoint: String,
-    /// Whether it responded and has no alarm.
+    /// Whether the member responded and has no alarm.
     pub(crate) healthy: bool,
     /// Duration of the request.
     pub(crate) took: Duration,

@@ -22,9 +22,9 @@ pub(crate) struct Step {
 /// What a client must have done before it is interrupted.
 #[derive(Clone, Debug)]
 pub(crate) enum Until {
-    /// It has printed this text.
+    /// The command has printed this text.
     Printed(String),
-    /// It has opened a watch stream.
+    /// The command has opened a watch stream.
     Watching,
 }
 

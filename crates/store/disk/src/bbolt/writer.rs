@@ -45,7 +45,7 @@ pub struct Extent {
 /// The content of a bucket.
 #[derive(Debug, Clone)]
 pub enum BucketPlan {
-    /// Its pairs in ascending order.
+    /// The bucket's pairs in ascending order.
     Small(Vec<(Bytes, Bytes)>),
     /// The pairs are supplied later, by the callback of [`Image::write`].
     Streamed(Extent),

@@ -26,7 +26,7 @@ pub(super) struct LogLock {
 
 /// The content of the file `owner`.
 struct Owner {
-    /// It tells a directory that was moved from a copy.
+    /// The inode tells a directory that was moved from a copy.
     inode: u64,
     path: PathBuf,
 }

@@ -26,7 +26,7 @@ pub struct PeersFile {
     pub known: BTreeMap<u64, u64>,
     /// Random if the member continued alone, else 0.
     pub fork: u64,
-    /// Its founding may have had members without marks.
+    /// The cluster's founding may have had members without marks.
     pub predates_marks: bool,
     /// The peer URLs of all members.
     pub peer_urls: BTreeMap<u64, Vec<String>>,

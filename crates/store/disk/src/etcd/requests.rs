@@ -14,7 +14,7 @@ use super::translate::{self, ENTRY_NORMAL, Translated};
 
 /// The fields of etcdserverpb.InternalRaftRequest that belong to authentication.
 const AUTH_FIELDS: std::ops::RangeInclusive<u32> = 1000..=1299;
-/// Those of them that change nothing stored: logins and reads.
+/// The requests that change nothing stored: logins and reads.
 const AUTH_READS: [u32; 6] = [1012, 1013, 1102, 1106, 1107, 1202];
 
 /// What an entry does.

@@ -162,7 +162,7 @@ impl EtcdDir {
         Self::open_with_limit(dir, wal_dir, super::members::LEARNERS_MAX_DEFAULT)
     }
 
-    /// The same for an etcd with this `--max-learners`, which decides about additions that only its log has.
+    /// Like `open_any_member`, for an etcd with this `--max-learners`, which decides about additions that only its log has.
     ///
     /// # Errors
     /// As for [`EtcdDir::open`].
@@ -230,7 +230,7 @@ impl EtcdDir {
         self.member_count
     }
 
-    /// Whether its cluster has had other members before.
+    /// Whether the member's cluster has had other members before.
     pub fn has_removed_members(&self) -> bool {
         self.has_removed_members
     }

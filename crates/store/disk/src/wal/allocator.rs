@@ -103,7 +103,7 @@ impl SegmentAllocator {
         }
     }
 
-    /// The same, and also fills it with zeros.
+    /// Like `reserve`, and also fills it with zeros.
     pub(super) fn prepare(&mut self) {
         self.reserve();
         if !self.command.is_due.swap(true, Ordering::Relaxed)

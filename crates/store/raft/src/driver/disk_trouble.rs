@@ -17,7 +17,7 @@ pub(super) struct DiskState {
     pub(super) are_tables_full: bool,
     /// The space that was last requested for the log, and when.
     pub(super) requested: (u64, Duration),
-    /// That request was refused, and there has not been room for it since.
+    /// The last request for space was refused, and there has not been room for it since.
     pub(super) is_refused: bool,
     /// Members that were asked to take over in this round.
     asked: Vec<u64>,

@@ -36,7 +36,7 @@ pub struct ForwardResult {
 /// Why the leader appended no proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ForwardError {
-    /// It is not the leader, or cannot append this now.
+    /// The receiver is not the leader, or cannot append this now.
     NotLeader,
     DiskFull,
 }

@@ -23,11 +23,11 @@ pub(crate) struct Claims {
 /// What a call does with keys. Only access to keys needs a token of the current auth revision, as in etcd.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum KeyAccess {
-    /// It reads, writes or watches keys.
+    /// The call reads, writes or watches keys.
     Direct,
-    /// It lists or deletes the keys of a lease.
+    /// The call lists or deletes the keys of a lease.
     ThroughLease,
-    /// It does neither.
+    /// The call does neither.
     None,
 }
 

@@ -38,7 +38,7 @@ struct Candidate {
 struct Entered<F: FnOnce() + Send> {
     candidate: Candidate,
     header: Option<pb::ResponseHeader>,
-    /// Its value, if it was there already.
+    /// The key's value, if it was there already.
     earlier_value: Option<Bytes>,
     leave_on_drop: LeaveOnDrop<F>,
 }

@@ -183,7 +183,7 @@ impl KvFastPath {
         Self(Arc::new(Inner { kv, stats, methods, message_bytes_max }))
     }
 
-    /// Whether it may serve now. A member that turns calls away decides that on the generic path.
+    /// Whether the fast path may serve now. A member that turns calls away decides that on the generic path.
     pub(crate) fn is_open(&self) -> bool {
         !self.0.kv.store.is_restricted()
     }

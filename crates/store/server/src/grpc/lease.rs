@@ -30,7 +30,7 @@ impl LeaseService {
         Self { store, ids }
     }
 
-    /// The same service for another caller.
+    /// This service for another caller.
     pub(crate) fn with(&self, store: Store) -> Self {
         Self { store, ids: self.ids.clone() }
     }

@@ -42,7 +42,7 @@ pub trait HealthSource: Send + Sync + 'static {
     fn is_learner(&self) -> bool {
         false
     }
-    /// Whether its disk is full while another member leads.
+    /// Whether the member's disk is full while another member leads.
     fn is_full_follower(&self) -> bool {
         false
     }

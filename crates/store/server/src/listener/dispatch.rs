@@ -72,7 +72,7 @@ impl Services {
         Self::assemble(store.clone(), Arc::new(LeaseService::new(store.clone())), config.into(), message_bytes_max)
     }
 
-    /// The same services for another caller.
+    /// These services for another caller.
     fn with_caller(&self, store: Store) -> Self {
         let lease = Arc::new(self.lease_service.with(store.clone()));
         Self::assemble(store, lease, self.watch_settings, self.message_bytes_max)

@@ -43,7 +43,7 @@ pub(crate) struct Endpoint {
     pub(crate) dispatch: Arc<Dispatch>,
     /// `None`: without TLS.
     pub(crate) tls: Option<ServerTls>,
-    /// Whether it serves clients that do not begin with TLS.
+    /// Whether the endpoint serves clients that do not begin with TLS.
     pub(crate) has_plain: bool,
 }
 

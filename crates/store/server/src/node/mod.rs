@@ -124,7 +124,7 @@ pub(crate) enum ToApply {
     Install {
         /// The tables.
         snapshot: ArrivedSnapshot,
-        /// Their log position.
+        /// The tables' log position.
         mark: SnapshotMark,
     },
 }

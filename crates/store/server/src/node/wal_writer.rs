@@ -49,7 +49,7 @@ pub(super) struct WalWriter {
 enum WalBackend {
     Inline(Box<Executor>),
     Thread(WalThread),
-    /// It was lost with a thread that failed.
+    /// The log was lost with a thread that failed.
     Failed,
 }
 

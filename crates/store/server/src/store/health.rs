@@ -10,14 +10,14 @@ use crate::store::Store;
 pub(crate) enum WriteTrouble {
     /// The disk of its log or its tables is full.
     DiskFull,
-    /// It has found corrupt data, and the alarm is not committed yet.
+    /// The member has found corrupt data, and the alarm is not committed yet.
     Corrupt,
     /// A write without effect has failed.
     Failed(ServeError),
 }
 
 impl Store {
-    /// Whether it has joined a cluster, and has received nothing from it yet.
+    /// Whether the member has joined a cluster, and has received nothing from it yet.
     pub(crate) fn lacks_data(&self) -> bool {
         self.shared.progress.applied() == 0
     }
@@ -27,7 +27,7 @@ impl Store {
         self.is_learner() || self.lacks_data() || self.shared.rival.is_seen()
     }
 
-    /// Whether it refuses writes for a reason that needs an operator. Learners and elections are no such reason.
+    /// Whether the member refuses writes for a reason that needs an operator. Learners and elections are no such reason.
     pub(crate) fn refuses_writes(&self) -> bool {
         let is_full = self.shared.progress.is_disk_full() || self.shared.tables_full.is_raised();
         let has_alarm = self.read(|state| state.alarms().len() > 0)
@@ -35,7 +35,7 @@ impl Store {
         is_full || has_alarm || self.shared.rival.is_seen()
     }
 
-    /// Whether its disk is full while another member leads, to which clients can turn.
+    /// Whether the member's disk is full while another member leads, to which clients can turn.
     pub(crate) fn is_full_follower(&self) -> bool {
         (self.shared.progress.is_disk_full() || self.shared.tables_full.is_raised()) && self.follows_another()
     }

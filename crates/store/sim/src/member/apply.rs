@@ -16,7 +16,7 @@ use crate::flaw::Flaw;
 const CHECK_STATE_EVERY: u64 = 50;
 /// The member that a flaw of a single member affects.
 const FLAWED: u64 = 2;
-/// Such a flaw affects one entry in so many.
+/// A flaw of a single member affects one entry in so many.
 const FLAWED_EVERY: u64 = 7;
 
 impl Running {

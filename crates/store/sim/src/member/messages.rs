@@ -21,7 +21,7 @@ pub(crate) enum Request {
     Renew(LeaseId),
 }
 
-/// Its response.
+/// The member's response.
 #[derive(Debug, Clone)]
 pub(crate) enum Reply {
     Applied(Applied),
@@ -47,7 +47,7 @@ pub(crate) enum Packet {
 }
 
 impl Packet {
-    /// Its size in the queue to a peer.
+    /// The packet's size in the queue to a peer.
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Packet::Raft(bytes) => bytes.len(),

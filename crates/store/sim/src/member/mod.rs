@@ -60,14 +60,14 @@ impl Context<'_> {
 pub(crate) struct Member {
     pub(crate) id: u64,
     pub(crate) disk: Disk,
-    /// Its own disk, while it runs on an empty one.
+    /// The member's own disk, while it runs on an empty one.
     pub(crate) own_disk: Option<Disk>,
     /// The number of its starts: events of earlier runs are ignored.
     pub(crate) run: u64,
     pub(crate) running: Option<Running>,
-    /// Its data is corrupt or lost: it does not start again.
+    /// The member's data is corrupt or lost: it does not start again.
     pub(crate) is_unfit: bool,
-    /// It applies nothing before this time.
+    /// The member applies nothing before this time.
     pub(crate) applies_from: Time,
 }
 
@@ -85,7 +85,7 @@ impl Member {
         self.running.as_ref().filter(|_| !self.disk.is_replacement)
     }
 
-    /// Whether it runs, and counts for the cluster's quorum if it is a voter.
+    /// Whether the member runs, and counts for the cluster's quorum if it is a voter.
     pub(crate) fn is_available(&self) -> bool {
         self.original().is_some() && self.disk.is_admitted()
     }

@@ -40,7 +40,7 @@ pub struct StreamProgress {
 pub struct WatcherPosition {
     /// The start revision of its request; 0 for "now".
     pub start: Revision,
-    /// Its published events that are not sent yet.
+    /// The watcher's published events that are not sent yet.
     pub unsent: Unsent,
 }
 

@@ -320,7 +320,7 @@ async fn now(etcd: &mut Etcd) -> ResumePoint {
     ResumePoint { cluster: ClusterId(header.cluster_id), revision: Revision(header.revision), digest: None }
 }
 
-/// The same, with the writer of that revision recorded in the ledger.
+/// Like `now`, but with the writer of that revision recorded in the ledger.
 async fn marked(etcd: &mut Etcd, ledger: &Ledger) -> ResumePoint {
     let now = now(etcd).await;
     let header = ResponseHeader { revision: now.revision.0, ..ResponseHeader::default() };

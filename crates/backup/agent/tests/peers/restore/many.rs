@@ -49,7 +49,7 @@ impl Archived {
         Self::in_format(None, logs, key_folder).await
     }
 
-    /// The same with a choice of the archive's format.
+    /// Like `of`, but with a choice of the archive's format.
     pub(super) async fn in_format(format: Option<u32>, logs: Vec<Vec<u8>>, key_folder: Option<&Path>) -> Self {
         let mut etcd = Etcd::start().await;
         let milvus = Bucket::memory();

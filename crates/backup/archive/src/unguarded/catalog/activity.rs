@@ -112,7 +112,7 @@ pub fn is_dead(writer: &WriterId) -> bool {
 
 /// Whether the process with the writer's number is another one, since it began after the writer's last record.
 fn has_successor(writer: &WriterId, quiet_ms: u64) -> bool {
-    /// Both times are rounded, and are read one after the other.
+    /// The start of a process and the time of a record are both rounded, and are read one after the other.
     const MARGIN_MS: u64 = 200;
     let local = ids::host_and_pid(writer).filter(|(host, _)| *host == ids::host());
     local.and_then(|(_, pid)| read_age_ms(pid)).is_some_and(|age_ms| age_ms + MARGIN_MS < quiet_ms)

@@ -56,7 +56,7 @@ const CLOCK_AHEAD_MAX_MS: u64 = 10 * 60 * 1000;
 
 /// The field of a response with the reason why no objects were considered, whose command gets the flags of the sender.
 const OBJECTS_ADVICE: &str = "objects_advice";
-/// The same for a failed repack: what has failed, what is safe, and the next step.
+/// Like `OBJECTS_ADVICE`, for a failed repack: what has failed, what is safe, and the next step.
 const UNFINISHED_ADVICE: &str = "unfinished_advice";
 
 /// What would be deleted, and why; print it for a dry run.
@@ -93,7 +93,7 @@ pub struct Prepared {
 pub struct Gone {
     /// Number of objects.
     pub count: u64,
-    /// Their stored size in bytes.
+    /// The stored size of the deleted objects in bytes.
     pub bytes: u64,
 }
 
@@ -157,7 +157,7 @@ impl ExpiryResult {
         response
     }
 
-    /// Its commands get the flags of this process, also those in the plain text of an earlier release.
+    /// The result's commands get the flags of this process, also those in the plain text of an earlier release.
     fn from_response(response: Value) -> Result<Self> {
         let advice = Advice::deserialize(&response[OBJECTS_ADVICE]).ok();
         let mut result = Self::deserialize(&response).map_err(unknown_result)?;

@@ -65,8 +65,8 @@ pub(super) async fn find_orphans(
     .await
 }
 
-/// Others may have files in folders of the same names, even another Milvus. An object with a plain name counts only if
-/// the archive has others of its collection, whose ID no other Milvus has.
+/// Other programs may have files in folders of the same names, even another Milvus. An object with a plain name counts only
+/// if the archive has others of its collection, whose ID no other Milvus has.
 fn is_own(path: &StoredPath, index: &Index) -> bool {
     let Some(source) = names::object_source(path) else { return names::is_data_file(path.as_str()) };
     if names::object_nonce(path).is_some() || names::object_version(path).is_some() {

@@ -46,13 +46,13 @@ const ATTEMPTS_MAX: u32 = 8;
 pub struct CopyReport {
     /// Files that were copied.
     pub files: u64,
-    /// Their size in bytes.
+    /// The size of the copied files in bytes.
     pub bytes: u64,
     /// Damaged files of the replica that are intact again.
     pub repaired: u64,
     /// Files that were not copied because they are damaged in the origin, each with its damage.
     pub unusable: Vec<String>,
-    /// Those of `unusable` that the replica's catalog does not list as damaged, and that last: data of the origin that
+    /// The files of `unusable` that the replica's catalog does not list as damaged, and that last: data of the origin that
     /// the replica lacks.
     #[serde(skip)]
     pub lacking: Vec<String>,

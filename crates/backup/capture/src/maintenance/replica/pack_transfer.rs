@@ -117,7 +117,7 @@ fn grow_for(bytes: &mut Vec<u8>, stored: &Stored) -> Result<()> {
 struct Source<'a> {
     bucket: &'a Bucket,
     pack: PackId,
-    /// Its pack of the same name.
+    /// The origin's pack of the same name.
     bytes: Option<Bytes>,
     was_read_again: bool,
 }

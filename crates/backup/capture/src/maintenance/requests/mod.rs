@@ -24,7 +24,7 @@ use self::files::Delivery;
 
 /// Time for an active backup to accept a request: several of its polls.
 const ACCEPT_LIMIT: Duration = Duration::from_secs(15);
-/// The same for a writer that has been silent for long. It has probably ended, but may only lack its source.
+/// Like `ACCEPT_LIMIT`, for a writer that has been silent for long. It has probably ended, but may only lack its source.
 const ACCEPT_LIMIT_IF_SILENT: Duration = Duration::from_secs(5);
 /// How long a command waits for another guest before it takes over; that one then begins again.
 const GUEST_WAIT: Duration = Duration::from_secs(10);

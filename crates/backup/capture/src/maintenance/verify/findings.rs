@@ -31,7 +31,7 @@ pub(super) struct Findings {
     pub(super) unseen_chains: BTreeSet<usize>,
     /// The files that the catalog calls damaged, and that have not been found intact.
     pub(super) known: BTreeSet<StoredPath>,
-    /// Those that have.
+    /// The files that the catalog calls damaged, and that were found intact.
     pub(super) intact: Vec<StoredPath>,
     /// Whether every index file was read and is valid.
     pub(super) index_is_whole: bool,

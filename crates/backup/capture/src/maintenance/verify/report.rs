@@ -19,7 +19,7 @@ use crate::limits::{FINDINGS_LISTED_MAX, REPAIRED_AT_ONCE_MAX};
 #[derive(Debug, Clone, Serialize)]
 pub struct Report {
     pub archive: ArchiveId,
-    /// Its latest record.
+    /// The catalog's latest record.
     pub head: Seq,
     /// How thoroughly it was checked.
     pub depth: Depth,
@@ -49,7 +49,7 @@ pub struct Report {
     pub took_ms: u64,
     /// The verdict on the newest point in time, with the damage that was found; `None` before the first snapshot.
     pub newest: Option<Verdict>,
-    /// The same for the newest point of the current timeline that can be restored.
+    /// Like `newest`, for the newest point of the current timeline that can be restored.
     pub restorable: Option<Verdict>,
     /// Archived revisions that can't be restored completely.
     pub incomplete: Vec<IncompleteRange>,
@@ -117,16 +117,16 @@ impl std::fmt::Display for IncompleteRange {
 pub struct CatalogFinding {
     /// The damage.
     pub what: String,
-    /// Its consequences.
+    /// The finding's consequences.
     pub means: String,
 }
 
 /// A damaged file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// Its name.
+    /// The file's name.
     pub path: StoredPath,
-    /// Its purpose.
+    /// The file's purpose.
     pub is: Part,
     /// The damage.
     pub what: String,

@@ -43,7 +43,7 @@ pub struct Pass {
 pub struct Slice {
     /// What to record and to repair. Only the last slice and those with a finding have one.
     pub report: Option<Report>,
-    /// Whether it ends the pass.
+    /// Whether the slice ends the pass.
     pub is_last: bool,
     /// Set if files could not be checked, so that the slice must be repeated instead of committed.
     pub failure: Option<String>,
@@ -76,7 +76,7 @@ struct FileResult {
     position: Position,
     files: u64,
     bytes: u64,
-    /// Its name, unless it is intact.
+    /// The file's name, unless it is intact.
     suspect: Option<StoredPath>,
 }
 
@@ -297,7 +297,7 @@ async fn examine(
     Ok(report)
 }
 
-/// Those of these files that the archive still has. An expiry may delete too many for the stored progress.
+/// The files that the archive still has. An expiry may delete too many for the stored progress.
 async fn leave_out_expired(archive: &Archive, files: BTreeSet<StoredPath>) -> Result<BTreeSet<StoredPath>> {
     if files.is_empty() {
         return Ok(files);

@@ -40,7 +40,7 @@ pub struct AdoptionSummary {
 #[derive(Debug)]
 pub(in crate::objects) struct Adoption {
     files: Vec<ReceiptFile>,
-    /// It ends when all objects of this revision are recorded or known to be missing.
+    /// The adoption ends when all objects of this revision are recorded or known to be missing.
     until: Revision,
     may_delete: bool,
     reporter: Reporter,

@@ -37,7 +37,7 @@ pub(crate) struct ShardJob<'a> {
 /// The result of a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
 pub struct ShardSummary {
-    /// Whether it has tried all its objects.
+    /// Whether the shard has tried all its objects.
     pub complete: bool,
     /// Objects copied in this run.
     pub objects: u64,

@@ -6,13 +6,13 @@ use eyrie_catalog::{FileHash, Revision};
 /// An object to copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wanted {
-    /// Its path relative to the bucket; with a trailing slash for a directory.
+    /// The object's path relative to the bucket; with a trailing slash for a directory.
     pub path: String,
     /// The kind of the path.
     pub what: What,
     /// The archived content of this name, if any.
     pub before: Option<Before>,
-    /// Its size in bytes according to the metadata.
+    /// The object's size in bytes according to the metadata.
     pub len: Option<u64>,
     /// Whether another size means another content than the wanted one. Otherwise the size is a hint.
     pub requires_len: bool,
@@ -23,7 +23,7 @@ pub struct Wanted {
 /// The archived content of a name that is checked again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Before {
-    /// Its hash; if it is unchanged, nothing is copied. `None` if its file is damaged.
+    /// The object's hash; if it is unchanged, nothing is copied. `None` if its file is damaged.
     pub hash: Option<FileHash>,
     /// The version number for a changed content.
     pub next: Version,

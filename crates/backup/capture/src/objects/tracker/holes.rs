@@ -50,7 +50,7 @@ pub(super) enum UnnamedKind {
     Unparsed,
     /// The Milvus that appeared is tracked, or gone.
     Untracked,
-    /// It is from an earlier run, and this one has found out by itself what is missing.
+    /// The hole is from an earlier run, and this one has found out by itself what is missing.
     Inherited,
 }
 

@@ -49,15 +49,15 @@ pub(super) struct Recorded {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Content {
     pub hash: FileHash,
-    /// Its size in bytes.
+    /// The object's size in bytes.
     pub len: u64,
-    /// Its version in the archive.
+    /// The object's version in the archive.
     pub version: Option<Version>,
     /// Whether the file is known to be damaged.
     pub is_damaged: bool,
     /// Whether the source's object may have lacked its end when it was copied.
     pub may_be_cut: bool,
-    /// Whether it is a log of zeros, which no keys mean.
+    /// Whether the object is a log of zeros, which no keys mean.
     pub is_zeroed: bool,
     /// The name of its file.
     pub stored: StoredPath,
@@ -81,7 +81,7 @@ impl Content {
         }
     }
 
-    /// The same content, whose file is damaged.
+    /// This content, whose file is damaged.
     pub(crate) fn damaged(self) -> Self {
         Self { is_damaged: true, ..self }
     }
@@ -117,7 +117,7 @@ pub(crate) struct Basis {
 }
 
 impl Basis {
-    /// That of a run which begins now.
+    /// The basis of a run which begins now.
     pub(crate) fn of(catalog: &Catalog) -> Self {
         let line = catalog.current();
         let complete = line.mirrored_to.or_else(|| line.fulls.values().map(|full| full.taken.revision).min());
@@ -131,7 +131,7 @@ impl Known {
         Self::as_of(index, catalog, Basis::of(catalog))
     }
 
-    /// The same for a run that began earlier, and has not changed these entries.
+    /// Like `of`, for a run that began earlier, and has not changed these entries.
     pub(crate) fn as_of(index: &Index, catalog: &Catalog, Basis { complete, newest }: Basis) -> Self {
         let line = catalog.current();
         let timeline = line.id;

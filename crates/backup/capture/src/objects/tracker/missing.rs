@@ -16,7 +16,7 @@ use super::{IndexUpdate, MISSES_UNTIL_LOST, Miss, ObjectTracker, PendingObject, 
 /// Which missing objects to try again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Recheck {
-    /// Those that the newest revision needs.
+    /// The objects that the newest revision needs.
     Needed,
     /// Also those that only earlier revisions need, or none.
     All,

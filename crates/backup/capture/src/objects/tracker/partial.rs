@@ -90,7 +90,7 @@ impl ObjectTracker {
         self.hold(from);
     }
 
-    /// Whether it has the whole index, and [`ObjectTracker::compare_some`] has work.
+    /// Whether the tracker has the whole index, and [`ObjectTracker::compare_some`] has work.
     pub(crate) fn is_comparing(&self) -> bool {
         self.partial.as_ref().is_some_and(|partial| partial.comparison.is_some())
     }

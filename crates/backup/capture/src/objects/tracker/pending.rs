@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Before, Content, MISSES_UNTIL_LOST, ObjectTracker, Wanted, What};
 
-/// Its urgency, its first revision, its path.
+/// The urgency of a copy, the first revision that needs the object, and the object's path.
 pub(super) type CopyPriority = (Urgency, Revision, String);
 
 /// The order of copies.
@@ -26,7 +26,7 @@ pub(super) struct PendingObject {
     pub(super) name: ObjectName,
     pub(super) milvus: usize,
     pub(super) collection: Option<CollectionId>,
-    /// Its size in bytes according to the metadata.
+    /// The object's size in bytes according to the metadata.
     pub(super) len: Option<u64>,
     /// The first known revision that references it.
     pub(super) since: Revision,

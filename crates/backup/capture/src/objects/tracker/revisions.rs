@@ -18,7 +18,7 @@ pub(crate) struct ReadRevision {
     again: Vec<(usize, ObjectName)>,
     unneeded: Vec<String>,
     removed: Vec<String>,
-    /// Whether it has a write that matters while metadata is not understood.
+    /// Whether the revision has a write that matters while metadata is not understood.
     may_name_objects: bool,
     /// The paths whose index entries matter, in the order of the events; each with whether its reference is new.
     pub(super) touched: Vec<(String, bool)>,

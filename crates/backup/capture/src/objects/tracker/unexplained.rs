@@ -16,18 +16,18 @@ pub(crate) type FullListing = PagedMap<String, Stamp>;
 /// What changes when an object is written again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Stamp {
-    /// Its size in bytes.
+    /// The object's size in bytes.
     pub len: u64,
-    /// Its entity tag, and the time of its last write.
+    /// The object's entity tag, and the time of its last write.
     pub version: String,
 }
 
 /// The state of the listings.
 #[derive(Debug, Default)]
 pub(super) struct Unexplained {
-    /// Whether they are archived now.
+    /// Whether the unexplained objects are archived now.
     is_active: bool,
-    /// Those of the last listing; `None` before the first.
+    /// The objects of the last listing; `None` before the first.
     objects: Option<FullListing>,
     /// The first revision that waits for the next listing, and for the one that is running.
     awaits_next: Option<Revision>,
@@ -191,7 +191,7 @@ impl ObjectTracker {
         }
     }
 
-    /// One that is deleted before its copy does not count as missing: Milvus also writes temporary files.
+    /// An unexplained object that is deleted before its copy does not count as missing: Milvus also writes temporary files.
     fn want_unexplained(&mut self, path: String, stamp: &Stamp, is_rewritten: bool, since: Revision) {
         let name = ObjectName::AsWritten(path.as_str().into());
         let class = ObjectClass::Other;

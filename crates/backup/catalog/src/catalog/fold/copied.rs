@@ -21,19 +21,19 @@ pub struct Replica {
     pub promoted: Option<Seq>,
     /// The last round that was begun.
     round: Seq,
-    /// Its items, until it is committed.
+    /// The round's items, until it is committed.
     pub(crate) staged: Vec<(Seq, CopiedItem)>,
 }
 
 impl Replica {
-    /// Whether its last round has no last record: a copy is running or was interrupted, or that record is lost.
+    /// Whether the replica's last round has no last record: a copy is running or was interrupted, or that record is lost.
     pub fn has_unfinished_round(&self) -> bool {
         !self.staged.is_empty()
     }
 }
 
 impl Catalog {
-    /// Its origin, if the archive is a replica that no backup has continued.
+    /// The origin, if the archive is a replica that no backup has continued.
     pub fn replica(&self) -> Option<&Replica> {
         self.replica.as_ref().filter(|replica| replica.promoted.is_none())
     }
@@ -48,7 +48,7 @@ impl Catalog {
         self.replica.as_ref().map_or(self.archive(), |replica| &replica.of)
     }
 
-    /// Whether it has never had a revision.
+    /// Whether the archive has never had a revision.
     pub(crate) fn is_blank(&self) -> bool {
         self.current == TimelineId(1) && self.current().newest_revision().is_none()
     }

@@ -45,7 +45,7 @@ impl Catalog {
         intact
     }
 
-    /// Whether it has this report already.
+    /// Whether the catalog has this report already.
     pub fn knows_damage(&self, file: &DamagedFile) -> bool {
         self.is_damaged(&file.path) && self.damaged_uses.get(&file.path).map_or(&[][..], Vec::as_slice) == file.uses
     }

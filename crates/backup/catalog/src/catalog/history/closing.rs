@@ -17,7 +17,7 @@ use crate::{
 pub struct Closing {
     /// The name of the file.
     pub path: StoredPath,
-    /// Its content.
+    /// The history file's content.
     pub bytes: Vec<u8>,
     pub record: RecordBody,
 }

@@ -17,7 +17,7 @@ pub struct ComparisonReport {
     pub collections: Vec<CollectionComparison>,
     /// The number of collections in the archive.
     pub all_collections: u64,
-    /// Those that get no turn, because they are not loaded.
+    /// The collections that get no turn, because they are not loaded.
     pub not_loaded: u64,
     /// The bytes of binlogs and of the row log that were read.
     pub read_bytes: u64,
@@ -48,7 +48,7 @@ pub struct CollectionComparison {
 pub enum ComparisonOutcome {
     /// The archive and Milvus agree in what was compared.
     Equal(ComparedRows),
-    /// They differ.
+    /// The archive and Milvus differ.
     Different(ComparedRows),
     /// A file of the archive is damaged.
     Damaged {
@@ -65,7 +65,7 @@ pub enum ComparisonOutcome {
 /// The count and the sample of a collection.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct ComparedRows {
-    /// Their numbers.
+    /// The numbers of the compared rows.
     #[serde(flatten)]
     pub judgement: Judgement,
     /// The compared partitions, if the others are not loaded.
@@ -78,7 +78,7 @@ impl ComparisonReport {
         self.describe_problems(|one| one.collection.clone())
     }
 
-    /// The same for the catalog, which is never encrypted.
+    /// Like `list_problems`, for the catalog, which is never encrypted.
     pub fn list_recorded_problems(&self) -> Vec<String> {
         match self.is_encrypted {
             true => self.describe_problems(|one| format!("the collection with ID {}", one.id)),

@@ -17,13 +17,13 @@ use super::row_store::hash;
 pub(super) struct Copies {
     /// The new key of each old one.
     pub(super) new_keys: BTreeMap<KeyIndex, PrimaryKey>,
-    /// Those of them that this undo has inserted.
+    /// The copies that this undo has inserted.
     pub(super) own: BTreeSet<KeyIndex>,
     /// The keys of all known copies, with their old keys if those are of this period.
     taken: BTreeMap<PrimaryKey, Option<KeyIndex>>,
     /// The rows without a copy, by their digest. A later insert with the same values is their copy.
     wanted: BTreeSet<(NonZeroU64, KeyIndex, PartitionId)>,
-    /// Whether that insert need not be a known one of an undo. If the old key can come back, it must.
+    /// Whether the insert of a wanted row need not be a known insert of an undo. If the old key can come back, it must.
     pub(super) may_be_any_insert: bool,
     /// The copies that are not in the map's file yet.
     pub(super) unmapped: BTreeSet<KeyIndex>,

@@ -26,9 +26,9 @@ const DONE: &str = "done";
 /// A request that is about to be sent. If its response is lost, this finds it in the row log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Intent {
-    /// Its hybrid timestamp is above this one.
+    /// The request's hybrid timestamp is above this one.
     pub(super) after: u64,
-    /// Its time is not after this one.
+    /// The request's time is not after this one.
     pub(super) to_ms: UnixMillis,
     /// The sum of the hashes of its keys, each with its partition and its row.
     pub(super) digest: u64,
@@ -77,7 +77,7 @@ pub(super) struct Journal {
     period: (UnixMillis, UnixMillis),
     /// The collection's journals in the archive, by their names.
     shared: BTreeMap<String, Vec<u8>>,
-    /// Its complete lines.
+    /// The journal's complete lines.
     content: Vec<u8>,
     /// The file, and the lock on its collection.
     opened: Option<(File, File)>,
@@ -121,7 +121,7 @@ impl Journal {
         self.list_names(DONE).iter().map(|name| Ok(self.read_newest(name)?.1)).collect()
     }
 
-    /// Its undos of other periods that run or were interrupted, with the places of their journals.
+    /// The collection's undos of other periods that run or were interrupted, with the places of their journals.
     pub(super) fn list_unfinished(&self) -> Result<Vec<(Recorded, String)>> {
         let mut names = self.list_names(RUNNING);
         names.remove(&self.name(self.period, RUNNING));

@@ -50,7 +50,7 @@ pub struct UndoRequest {
     pub collection: String,
     /// The first millisecond of the period, by Milvus's clock.
     pub from_ms: UnixMillis,
-    /// Its last millisecond.
+    /// The period's last millisecond.
     pub to_ms: UnixMillis,
     /// Requests that write fewer rows to a shard stay.
     pub min_rows: u64,
@@ -73,7 +73,7 @@ pub struct UndoPlan {
     pub milvus: String,
     /// The first millisecond of the period.
     pub from_ms: UnixMillis,
-    /// Its last millisecond.
+    /// The period's last millisecond.
     pub to_ms: UnixMillis,
     /// Keys whose rows the period has deleted.
     pub deleted: u64,
@@ -81,12 +81,12 @@ pub struct UndoPlan {
     pub overwritten: u64,
     /// Keys that it has given a new row.
     pub inserted: u64,
-    /// The same keys, by what happens to them.
+    /// The affected keys, by what happens to them.
     pub rows: BTreeMap<Fate, u64>,
-    /// Those of them that need no write any more, of the fates that restore or remove a row.
+    /// The keys that need no write any more, of the fates that restore or remove a row.
     #[serde(skip)]
     pub done: BTreeMap<Fate, u64>,
-    /// Whether it reverts an earlier undo.
+    /// Whether the undo reverts an earlier undo.
     #[serde(skip)]
     pub is_reversal: bool,
     /// Whether a note proposes `--min-rows`.
@@ -96,13 +96,13 @@ pub struct UndoPlan {
     pub unchanged: u64,
     /// The keys that still need a write.
     pub to_write: u64,
-    /// Whether it continues an interrupted undo.
+    /// Whether the undo continues an interrupted undo.
     pub is_resumed: bool,
     /// Whether rows come back under new keys.
     pub has_new_keys: bool,
     /// The segments that the collection had before the period.
     pub segments: u64,
-    /// Those whose keys were read.
+    /// The segments whose keys were read.
     pub segments_read: u64,
     /// What the user must know before confirming.
     pub warnings: Vec<String>,

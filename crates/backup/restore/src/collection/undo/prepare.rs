@@ -362,7 +362,7 @@ impl<'a> Start<'a> {
 }
 
 impl Session {
-    /// Whether it takes back requests that need no write. That must be recorded, or they would count as later writes.
+    /// Whether the undo takes back requests that need no write. That must be recorded, or they would count as later writes.
     pub(super) fn has_idle_requests(&self, plan: &UndoPlan) -> bool {
         (plan.unchanged > 0 || self.request.is_reversal && plan.rows.is_empty()) && !is_recorded(&self.ledger.rules)
     }

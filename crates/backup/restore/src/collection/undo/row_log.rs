@@ -134,7 +134,7 @@ impl RowLogReader {
         }
     }
 
-    /// Whether it has all messages up to a time of Milvus.
+    /// Whether the row log has all messages up to a time of Milvus.
     pub(super) fn is_complete_at(&self, time: HybridTs) -> bool {
         self.mark.complete_ms >= millis_of(time) || self.mark.complete_ts >= Some(time.0)
     }

@@ -38,7 +38,7 @@ pub(super) struct Copied {
     pub(super) damaged: PagedSet<SourcePath>,
     /// The damaged objects that another copy of the archive has provided.
     pub(super) taken_elsewhere: u64,
-    /// Those of the plan, and these objects.
+    /// The findings of the plan, and these objects.
     pub(super) findings: ObjectFindings,
 }
 

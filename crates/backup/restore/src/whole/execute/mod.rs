@@ -53,8 +53,8 @@ impl PreparedRestore {
         self.execute(None, reporter).await.map_err(|error| renderer.complete(error))
     }
 
-    /// The same, but the metadata goes to a snapshot file without a name instead of its target, so that no kill leaves
-    /// it behind.
+    /// Like `run_without_lease`, but the metadata goes to a snapshot file without a name instead of its target, so that no
+    /// kill leaves it behind.
     ///
     /// # Errors
     /// As [`Self::run`].

@@ -23,7 +23,7 @@ pub(crate) async fn copy(archive: &HeldFiles, entry: &Entry, to: &Bucket, name: 
     replace(archive, entry, to, name).await
 }
 
-/// The same for any name. An existing object stays as it is unless the archived content is intact.
+/// Like `copy`, for any name. An existing object stays as it is unless the archived content is intact.
 pub(crate) async fn replace(archive: &HeldFiles, entry: &Entry, to: &Bucket, name: &str) -> Result<Stat> {
     let to = &to.with_any_name();
     let mut attempt = 1;

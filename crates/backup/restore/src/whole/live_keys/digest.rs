@@ -26,7 +26,7 @@ pub struct Digester {
 }
 
 impl Digest {
-    /// That of all keys which a store serves at a revision; `None` if it does not have that revision.
+    /// The digest of all keys which a store serves at a revision; `None` if it does not have that revision.
     ///
     /// # Errors
     /// The store can't be read.

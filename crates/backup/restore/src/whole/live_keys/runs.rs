@@ -77,7 +77,7 @@ enum Place {
 /// A record with its position.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Record {
-    /// Its number among the records of its run.
+    /// The record's number among the records of its run.
     number: usize,
     pub(crate) at: Position,
     tombstone: bool,

@@ -35,13 +35,13 @@ const STORE_READ_TIMEOUT: Duration = Duration::from_secs(300);
 /// Whether the bucket has what the running store needs.
 #[derive(Debug)]
 pub(in crate::whole) enum StoreCheck {
-    /// It has.
+    /// The bucket has all objects.
     Complete,
-    /// It has the objects of all keys that are understood; this is not.
+    /// The bucket has the objects of all keys that are understood; this is not.
     Doubtful(String),
-    /// It has all objects, but Woodpecker lacks the messages that Milvus would replay.
+    /// The bucket has all objects, but Woodpecker lacks the messages that Milvus would replay.
     QueueLost,
-    /// It has not, for this reason.
+    /// The bucket lacks objects, for this reason.
     Incomplete(String),
     /// The store could not be read.
     Unknown,

@@ -80,11 +80,11 @@ pub(in crate::whole) struct PlannedObject {
 /// How it gets that content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::whole) enum ObjectAction {
-    /// It has it already.
+    /// The object has the archived content already.
     Keep,
-    /// Its name is free.
+    /// The object's name is free.
     Copy,
-    /// It has another content.
+    /// The object has another content.
     Replace,
 }
 
@@ -100,7 +100,7 @@ pub(super) struct CopyPlan {
     pub(super) notes: Vec<String>,
     /// The objects that would be copied although their hashes are lost.
     pub(super) unverifiable: Tally,
-    /// Those, and the ones that exist already with the same content.
+    /// The objects whose hashes are lost, including those that exist already with the same content.
     unconfirmed: Tally,
     of_other_revision: Tally,
     replaced: Tally,
@@ -122,7 +122,7 @@ struct Candidate {
     wanted: WantedObject,
     /// What the archive has under its name.
     archived: Option<Entry>,
-    /// Its size in the bucket.
+    /// The object's size in the bucket.
     existing_len: Option<u64>,
     /// Whether the bucket has the archived content.
     sameness: Sameness,

@@ -18,11 +18,11 @@ use crate::whole::request::InstanceSelection;
 /// A Milvus instance that is in the archive's keys but not restored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct LeftOut {
-    /// Its `etcd.rootPath`.
+    /// The instance's `etcd.rootPath`.
     pub root: String,
     /// Number of its keys.
     pub keys: u64,
-    /// Whether its objects are in the archive.
+    /// Whether the instance's objects are in the archive.
     #[serde(skip)]
     has_objects: bool,
 }

@@ -25,13 +25,13 @@ use crate::whole::system_buckets::SystemBuckets;
 /// The metadata of a point in time.
 pub(super) struct Metadata {
     pub(super) keys: LiveKeys,
-    /// That of the keys as the source had them.
+    /// The digest of the keys as the source had them.
     pub(super) source_digest: Digest,
     /// The unfinished changes of Milvus, once they are taken back.
     pub(super) open_tasks: Vec<ChangeWarning>,
     pub(super) buckets: SystemBuckets,
     pub(super) revision: i64,
-    /// Its time by the backup's clock.
+    /// The point's time by the backup's clock.
     pub(super) at_ms: UnixMillis,
 }
 

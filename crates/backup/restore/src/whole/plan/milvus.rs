@@ -38,7 +38,7 @@ use crate::whole::rows::{QueueSurvey, ReplayKeys};
 pub(super) struct MilvusInstance {
     pub(super) layout: Layout,
     pub(super) catalog: Catalog,
-    /// Its object references; `None` if the archive does not keep its objects.
+    /// The instance's object references; `None` if the archive does not keep its objects.
     pub(super) references: Option<References>,
     pub(super) snapshots: MilvusSnapshots,
     /// Whether the archive keeps its objects, or no objects at all.
@@ -53,7 +53,7 @@ pub(super) type WantedObjects = PagedMap<SourcePath, WantedObject>;
 pub(super) struct WantedObject {
     /// The length that the metadata states, which is a hint.
     pub(super) len: Option<u64>,
-    /// Whether its collection is incomplete without it.
+    /// Whether the object's collection is incomplete without it.
     pub(super) is_required: bool,
     /// Whether Milvus would only delete it.
     pub(super) is_replaced: bool,
@@ -80,7 +80,7 @@ impl MilvusInstance {
         Description::of(&self.layout, &self.catalog)
     }
 
-    /// Whether it has keys, values or documents that cannot be parsed.
+    /// Whether the instance has keys, values or documents that cannot be parsed.
     pub(super) fn has_unparsed(&self) -> bool {
         self.layout.check().is_err() || self.references.iter().any(|all| all.unparsed_keys().next().is_some())
     }

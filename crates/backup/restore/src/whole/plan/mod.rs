@@ -77,14 +77,14 @@ pub struct RestorePlan {
     pub counted_rows: BTreeMap<CollectionId, RangeInclusive<u64>>,
     /// The id of the archive.
     pub archive: String,
-    /// Its address.
+    /// The archive's address.
     pub from: String,
     /// The point in time. The next three fields describe it in JSON.
     #[serde(skip)]
     pub point: Point,
     pub timeline: TimelineId,
     pub revision: Revision,
-    /// Its time by the backup's clock.
+    /// The point's time by the backup's clock.
     pub at_ms: UnixMillis,
     /// The revision of the full snapshot.
     pub full: Revision,
@@ -102,7 +102,7 @@ pub struct RestorePlan {
     pub final_revision: Revision,
     /// Directories or files to write.
     pub metadata: Vec<String>,
-    /// The same in sentences.
+    /// What is written, in sentences.
     #[serde(skip)]
     pub(super) metadata_actions: Vec<String>,
     /// The objects, if requested.
@@ -159,7 +159,7 @@ pub struct ObjectsPlan {
     pub copy_bytes: u64,
     /// Objects that exist already with the same content.
     pub present: u64,
-    /// Those of them that were not read, because the bucket lists them as unchanged.
+    /// The existing objects that were not read, because the bucket lists them as unchanged.
     pub unread: u64,
     /// Objects of replaced segments and deleted indexes, which are left out. Each shard states the number for all shards.
     pub replaced: u64,

@@ -115,7 +115,7 @@ impl PreparedRestore {
         self.plan.rows.as_ref().map(|rows| rows.until_ms)
     }
 
-    /// Whether it has everything that the other one has, and more.
+    /// Whether the plan has everything that the other one has, and more.
     fn has_more_than(&self, other: &Self) -> bool {
         let row_gaps = |restore: &Self| restore.rows.as_ref().map_or(0, |rows| rows.archived.skipped.len());
         let comparisons = [

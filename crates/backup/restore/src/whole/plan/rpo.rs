@@ -32,10 +32,10 @@ pub struct Rpo {
 /// A collection whose newest writes were only in the message queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct UnflushedCollection {
-    /// Its ID in Milvus.
+    /// The collection's ID in Milvus.
     #[serde(skip)]
     pub(super) id: CollectionId,
-    /// Its name.
+    /// The collection's name.
     pub collection: String,
     /// The period of these writes before the point in time, in milliseconds.
     pub behind_ms: u64,

@@ -18,11 +18,11 @@ use crate::limits::{PROVEN_BY_REQUEST_LEN_MIN, ZEROED_END_LEN};
 /// How an object in the target relates to its archived content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sameness {
-    /// It has another one, or is missing.
+    /// The object has another content, or is missing.
     Different,
-    /// It was not written since it had that content.
+    /// The object was not written since it had the archived content.
     Unchanged,
-    /// It was read, and has it. With a proof, nothing needs to read it again.
+    /// The object was read, and has the archived content. With a proof, nothing needs to read it again.
     Equal(Option<Proof>),
 }
 

@@ -48,7 +48,7 @@ pub(crate) struct ArchivedRows {
     /// Selects and counts the messages.
     pub(crate) replay: Replay,
     pub(crate) files: Vec<LogFile>,
-    /// Those before them that may have deletes to repeat. Nothing is lost without them.
+    /// The files before them that may have deletes to repeat. Nothing is lost without them.
     pub(crate) earlier_files: Vec<LogFile>,
     /// The downloads of all these files.
     pub(super) prefetched: Option<Arc<FetchedRows>>,
@@ -64,7 +64,7 @@ pub(crate) struct ArchivedRows {
     pub(crate) kind: QueueKind,
     /// The queues that the messages come from.
     pub(super) read_kinds: BTreeSet<QueueKind>,
-    /// Whether that was Woodpecker on Milvus's volume.
+    /// Whether the messages come from a Woodpecker on Milvus's volume.
     pub(crate) is_local_woodpecker: bool,
     pub(crate) is_streaming: bool,
     /// When the revision was received.

@@ -58,10 +58,10 @@ pub(in crate::whole) struct QueueChoice {
 /// What happens to the queue on which Milvus will start.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(in crate::whole) enum QueueAction {
-    /// It must be empty, and gets the messages to replay.
+    /// The queue must be empty, and gets the messages to replay.
     #[default]
     Fill,
-    /// The same, after its content was moved aside.
+    /// Like `Fill`, but after its content was moved aside.
     Replace,
     /// Milvus replays what it has.
     Keep,

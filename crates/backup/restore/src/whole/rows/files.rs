@@ -46,11 +46,11 @@ pub(crate) enum Origin {
 pub(super) struct Seam {
     /// The messages of the earlier log are taken up to this time.
     earlier_until_ms: UnixMillis,
-    /// It has all writes up to this time.
+    /// The archive has all writes up to this time.
     gap_start_ms: UnixMillis,
     /// From this time on, the later one has all channels.
     gap_end_ms: UnixMillis,
-    /// It begins at these times, by channel.
+    /// The old queue begins at these times, by channel.
     later_since_ms: BTreeMap<String, UnixMillis>,
 }
 

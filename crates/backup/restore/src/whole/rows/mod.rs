@@ -59,13 +59,13 @@ pub enum QueueTarget {
     Empty,
     /// Not specified: an error if the archive has messages, so that they are not forgotten.
     Unspecified,
-    /// That of the configuration. It must be empty.
+    /// The queue of the configuration. It must be empty.
     Configured(QueueConfig),
-    /// One that the user has named. It may have these messages already.
+    /// A queue that the user has named. It may have these messages already.
     Named(QueueConfig),
     /// One in a new folder: Woodpecker for its own messages, else a rocksmq.
     Private(PathBuf),
-    /// The same for a Milvus that runs on the target bucket, which then has Woodpecker's logs.
+    /// Like `Private`, for a Milvus that runs on the target bucket, which then has Woodpecker's logs.
     Opened(PathBuf),
 }
 
@@ -79,14 +79,14 @@ pub enum OldQueueUse {
     Automatic,
     /// Milvus replays it.
     Keep,
-    /// It makes room for a new one, and is not deleted.
+    /// The queue makes room for a new one, and is not deleted.
     MoveAside,
     /// The caller deletes its topics between the plan and the restore.
     Delete,
 }
 
 impl QueueTarget {
-    /// Whether it is new, and known to no Milvus.
+    /// Whether the queue is new, and known to no Milvus.
     pub(super) fn is_private(&self) -> bool {
         matches!(self, Self::Private(_) | Self::Opened(_))
     }
@@ -99,7 +99,7 @@ pub struct RowsPlan {
     pub queue: String,
     #[serde(skip)]
     pub kind: QueueKind,
-    /// Whether it is a Woodpecker that has run as a service.
+    /// Whether the queue is a Woodpecker that has run as a service.
     #[serde(skip)]
     pub is_service: bool,
     /// The `woodpecker.meta.prefix` that Milvus needs if these messages go to Woodpecker; `None` if any will do.
@@ -108,7 +108,7 @@ pub struct RowsPlan {
     /// Milvus will have the inserts and deletes up to this time.
     #[serde(rename = "complete_until_ms")]
     pub until_ms: UnixMillis,
-    /// The same time if Milvus will have no later ones. `None` if its clock may have stopped before its last write.
+    /// The time of `until_ms`, if Milvus will have no later writes. `None` if its clock may have stopped before its last write.
     #[serde(rename = "until_ms")]
     pub end_ms: Option<UnixMillis>,
     /// The time of the last message, by Milvus's clock.
@@ -134,10 +134,10 @@ pub struct RowsPlan {
 /// The messages of one collection.
 #[derive(Debug, Clone, Serialize)]
 pub struct ReplayedCollection {
-    /// Its ID in Milvus.
+    /// The collection's ID in Milvus.
     #[serde(skip)]
     pub id: CollectionId,
-    /// Its name.
+    /// The collection's name.
     pub collection: String,
     /// What they do.
     #[serde(flatten)]

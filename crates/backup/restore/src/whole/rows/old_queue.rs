@@ -30,7 +30,7 @@ use crate::whole::rows::rescue::{Rescue, RescuedRows};
 pub struct OldQueue {
     /// Where it is.
     pub config: QueueConfig,
-    /// That Milvus's bucket with its root path, for Woodpecker.
+    /// The old Milvus's bucket with its root path, for Woodpecker.
     pub bucket: Option<(Bucket, String)>,
 }
 
@@ -40,7 +40,7 @@ pub(in crate::whole) struct QueueSurvey {
     pub(in crate::whole) choice: QueueChoice,
     /// Whether the old queue has the messages at the checkpoints.
     pub(super) is_intact: bool,
-    /// Its newest write, if that is neither in the archive nor rescued.
+    /// The old queue's newest write, if that is neither in the archive nor rescued.
     pub(super) later_write_ms: Option<UnixMillis>,
     pub(in crate::whole) rescued: Option<Arc<RescuedRows>>,
     /// See [`Surveyor::service`].

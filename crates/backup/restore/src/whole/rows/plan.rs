@@ -63,7 +63,7 @@ enum PresentMessages {
     /// None is in the way.
     Ignore,
     MoveAside,
-    /// They must be the beginning of those to restore.
+    /// The present messages must be the beginning of those to restore.
     Continue,
 }
 

@@ -22,7 +22,7 @@ pub(crate) struct LogReader<'a> {
     rescued: Option<Arc<RescuedRows>>,
     /// The first one is being read.
     unread: &'a [LogFile],
-    /// That file once it is open, and the number of its next part.
+    /// The first unread file once it is open, and the number of its next part.
     parts: Option<(PartReader<'a>, u64)>,
 }
 
@@ -113,7 +113,7 @@ impl<'a> LogReader<'a> {
     }
 }
 
-/// Those of these files that are in the archive.
+/// The files that are in the archive.
 fn list_stored(files: &[LogFile]) -> Vec<Stored> {
     files.iter().filter(|one| one.origin != Origin::Rescued).map(|one| one.file.stored.clone()).collect()
 }

@@ -13,7 +13,7 @@ use crate::whole::live_keys::Edit;
 /// The changes for one Milvus. They have no rows, so a restore of further members can be given them instead of the queue.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplayKeys {
-    /// Its `etcd.rootPath`.
+    /// Milvus's `etcd.rootPath`.
     pub(in crate::whole) root: String,
     /// The prefix of Woodpecker's keys. A Milvus that had another queue may not have one yet.
     #[serde(default)]

@@ -19,7 +19,7 @@ use super::reader::LogPart;
 #[derive(Default)]
 pub(super) struct Requests {
     channels: BTreeMap<String, ChannelState>,
-    /// That of the last message.
+    /// The origin of the last message.
     origin: Origin,
     /// What it has passed over so far.
     pub(super) left_out: LeftOut,

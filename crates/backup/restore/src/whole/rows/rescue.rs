@@ -25,7 +25,7 @@ const CLOCK_DIFFERENCE_MAX_MS: u64 = 3600 * 1000;
 pub(crate) struct RescuedRows {
     /// The queue.
     pub(crate) from: QueueConfig,
-    /// Whether they follow the row log. Otherwise they begin at Milvus's checkpoints.
+    /// Whether the rescued rows follow the row log. Otherwise they begin at Milvus's checkpoints.
     pub(crate) follows_log: bool,
     pub(crate) folder: TemporaryRows,
     pub(crate) files: Vec<RowFile>,

@@ -98,7 +98,7 @@ struct Shared {
     identity: Identity<Credential>,
     /// Whether a response came from MinIO.
     is_minio: AtomicBool,
-    /// Whether it has accepted a part without confirming its CRC-32C.
+    /// Whether the server has accepted a part without confirming its CRC-32C.
     ignores_crc: AtomicBool,
 }
 

@@ -52,7 +52,7 @@ impl S3 {
         Self::in_environment(config, bucket, &read_environment())
     }
 
-    /// The same with other variables than those of this process.
+    /// Like `new`, but with other variables than those of this process.
     ///
     /// # Errors
     /// As [`S3::new`].

@@ -72,11 +72,11 @@ pub enum Annotation {
 /// The part of a column that is in one row group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chunk {
-    /// Its rows within the file.
+    /// The chunk's rows within the file.
     pub rows: Range<u64>,
-    /// Its bytes within the file.
+    /// The chunk's bytes within the file.
     pub bytes: Range<u64>,
-    /// Its size after decompression, in bytes.
+    /// The chunk's size after decompression, in bytes.
     pub plain_len: u64,
     row_group: usize,
     column: usize,

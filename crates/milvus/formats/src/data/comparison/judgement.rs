@@ -13,7 +13,7 @@ use crate::ids::HybridTs;
 pub struct SampledRow {
     pub key: PrimaryKey,
     pub time: HybridTs,
-    /// Its values; `None` for a delete.
+    /// The row's values; `None` for a delete.
     pub values: Option<FieldValues>,
 }
 
@@ -39,7 +39,7 @@ pub struct Judgement {
     pub milvus_rows: u64,
     /// The archive has at least this number of rows.
     pub archived_rows_min: u64,
-    /// It has at most this number, if that is known.
+    /// The archive has at most this number, if that is known.
     pub archived_rows_max: Option<u64>,
     /// Whether all of its keys were read.
     pub is_counted: bool,
@@ -117,12 +117,12 @@ impl Judgement {
         self.only_in_archive > 0 || self.different_rows > 0 || self.milvus_rows < self.archived_rows_min
     }
 
-    /// Whether they differ in either way.
+    /// Whether the archive and Milvus differ in either way.
     pub fn differs(&self) -> bool {
         self.has_more_in_milvus() || self.has_more_in_archive()
     }
 
-    /// Whether it shows an agreement, and not only the lack of a difference.
+    /// Whether the judgement shows an agreement, and not only the lack of a difference.
     pub fn agrees(&self) -> bool {
         let has_count = self.is_counted && (self.archived_rows_min > 0 || self.archived_rows_max == Some(0));
         !self.differs() && (has_count || self.equal_rows > 0)

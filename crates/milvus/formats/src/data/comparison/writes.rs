@@ -34,7 +34,7 @@ pub enum Coverage {
 /// The time to live of a collection's rows.
 #[derive(Debug, Clone, Copy)]
 pub struct Expiry {
-    /// Its length.
+    /// The time to live's length.
     pub ttl_ms: u64,
     /// Whether queries hide expired rows. Otherwise, Milvus serves them until it has loaded the result of a compaction.
     pub is_hidden: bool,
@@ -45,7 +45,7 @@ pub struct Expiry {
 pub struct QueryPeriod {
     /// The query has seen all writes up to this time.
     pub from: HybridTs,
-    /// It has seen none after this time.
+    /// The query has seen none after this time.
     pub to: HybridTs,
 }
 

@@ -69,7 +69,7 @@ impl TermField {
         fields.collect()
     }
 
-    /// The same for a backup; none if a function cannot be read, which is Milvus's to refuse.
+    /// Like `all_of`, for a backup; none if a function cannot be read, which is Milvus's to refuse.
     pub fn list_readable(collection: &CollectionBackup) -> Vec<Self> {
         collection.schema.iter().flat_map(|schema| Self::all_of(schema).unwrap_or_default()).collect()
     }

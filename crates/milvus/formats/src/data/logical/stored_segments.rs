@@ -31,7 +31,7 @@ pub struct StoredSegments {
 /// The segments to import.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SelectedSegments {
-    /// Those with rows, and L0 segments.
+    /// The segments with rows, and L0 segments.
     pub segments: Vec<SegmentBackup>,
     /// The partition of each live segment that is left out because its rows are in other segments.
     pub compacted: Vec<PartitionId>,
@@ -304,7 +304,7 @@ fn resolve(
     missing
 }
 
-/// Whether its rows belong to the collection. A segment that is invisible until it is sorted has such rows, too.
+/// Whether the segment's rows belong to the collection. A segment that is invisible until it is sorted has such rows, too.
 fn is_live(info: &proto::SegmentInfo) -> bool {
     use SegmentState::{Flushed, Flushing, Growing, Sealed};
     let has_rows = matches!(SegmentState::from_number(info.state), Growing | Sealed | Flushing | Flushed);

@@ -45,9 +45,9 @@ pub struct LongTextFile {
 /// Consecutive texts that are decoded together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TextChunk {
-    /// Its rows within the file.
+    /// The chunk's rows within the file.
     pub rows: Range<u64>,
-    /// Its bytes within the file.
+    /// The chunk's bytes within the file.
     pub bytes: Range<u64>,
 }
 

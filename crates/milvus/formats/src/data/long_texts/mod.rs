@@ -26,7 +26,7 @@ const NO_TEXT: Error = Error::binlog("a value of a TEXT field is neither a text 
 pub struct LongText {
     /// The name of its file, without a folder.
     pub file: String,
-    /// Its row in that file.
+    /// The text's row in that file.
     pub row: u64,
 }
 

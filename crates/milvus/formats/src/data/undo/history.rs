@@ -29,7 +29,7 @@ pub struct StoredRow {
 pub struct Change {
     /// When it took effect.
     pub time: HybridTs,
-    /// Its partition; for a delete in all of them, 0 or less.
+    /// The change's partition; for a delete in all of them, 0 or less.
     pub partition: PartitionId,
     /// The inserted row; `None` for a delete.
     pub row: Option<StoredRow>,
@@ -39,7 +39,7 @@ pub struct Change {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Undone {
     pub period: RangeInclusive<HybridTs>,
-    /// Their times, unless they are all requests of the period.
+    /// The requests' times, unless they are all requests of the period.
     pub requests: Option<Arc<BTreeSet<HybridTs>>>,
 }
 
@@ -52,7 +52,7 @@ pub struct Rules {
     pub requests: Option<BTreeSet<HybridTs>>,
     /// The times of the undo's own requests.
     pub own: BTreeSet<HybridTs>,
-    /// Those of finished undos, each with the requests that it has taken back.
+    /// The requests of finished undos, each with the requests that it has taken back.
     pub earlier_undos: BTreeMap<HybridTs, Undone>,
     /// The last of those times for each undo. By then, it has also taken back the requests that had changed nothing.
     pub undo_ends: Vec<HybridTs>,
@@ -66,18 +66,18 @@ pub struct Rules {
     pub has_partition_key: bool,
     /// Rows from before this time have outlived the collection's TTL.
     pub expired_before: HybridTs,
-    /// Those from before this time had done so when the period began.
+    /// Rows from before this time had expired when the period began.
     pub expired_at_start: HybridTs,
 }
 
 /// What the period did to a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Effect {
-    /// Its row was gone afterwards.
+    /// The key's row was gone afterwards.
     Deleted,
-    /// Its row had other values afterwards.
+    /// The key's row had other values afterwards.
     Overwritten,
-    /// It got a row where it had none.
+    /// The key got a row where it had none.
     Inserted,
 }
 
@@ -85,19 +85,19 @@ pub enum Effect {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Fate {
-    /// It gets its earlier values back.
+    /// The key gets its earlier values back.
     Restore,
-    /// Its new row is removed.
+    /// The key's new row is removed.
     Remove,
-    /// Its new row stays.
+    /// The key's new row stays.
     KeepNew,
-    /// It was written after the period.
+    /// The key was written after the period.
     WrittenLater,
-    /// It was deleted after the period.
+    /// The key was deleted after the period.
     DeletedLater,
     /// The partition of its earlier row no longer exists.
     PartitionDropped,
-    /// Its earlier row would have expired by now.
+    /// The key's earlier row would have expired by now.
     Expired,
 }
 
@@ -162,7 +162,7 @@ impl KeyHistory {
             .filter_map(|change| change.row)
     }
 
-    /// Whether it had a row before the period.
+    /// Whether the key had a row before the period.
     pub fn had_row(&self, rules: &Rules) -> bool {
         !self.list_rows(&|time| (rules.expired_at_start..*rules.period.start()).contains(&time)).is_empty()
     }

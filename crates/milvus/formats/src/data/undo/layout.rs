@@ -70,7 +70,7 @@ impl RowLayout {
         Ok(Self { key, written_count: fields.len(), fields })
     }
 
-    /// The same with the vectors that a model computes. `are_accepted`: Milvus takes them from a request, too.
+    /// Like `of`, but with the vectors that a model computes. `are_accepted`: Milvus takes them from a request, too.
     ///
     /// # Errors
     /// As [`RowLayout::of`].

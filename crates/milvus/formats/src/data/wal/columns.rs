@@ -44,7 +44,7 @@ pub(crate) struct Column {
     values: Values,
     /// For a nullable field, whether each row has a value.
     valid: Option<Vec<bool>>,
-    /// Its default value as a `ValueField`; empty without one.
+    /// The column's default value as a `ValueField`; empty without one.
     default: Vec<u8>,
 }
 
@@ -78,11 +78,11 @@ enum Source {
     Times,
     /// At this path of field numbers, in the request's column of the field.
     Column(&'static [u32]),
-    /// They are the term vectors of the texts in this field, by the standard analyzer.
+    /// The values are the term vectors of the texts in this field, by the standard analyzer.
     Terms(i64),
     /// Nowhere: they are term vectors that only Milvus can compute. The restore asks it for them.
     Deferred,
-    /// They are the entries of a delta log.
+    /// The values are the entries of a delta log.
     Deletes,
 }
 
@@ -116,7 +116,7 @@ impl Column {
         self.schema.field_id
     }
 
-    /// Whether it gets logs.
+    /// Whether the column gets logs.
     pub(super) fn has_logs(&self) -> bool {
         !matches!(self.source, Source::Deferred)
     }

@@ -31,9 +31,9 @@ pub(super) struct DeleteOrder {
 /// What a restore does about the L0 segments that would hide replayed deletes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HiddenDeletes {
-    /// These are left out: all their deletes are replayed, in the right order.
+    /// The segments that are left out: all their deletes are replayed, in the right order.
     pub superseded: BTreeSet<SegmentPath>,
-    /// These have a segment that hides deletes and must stay. They need a flush, a compaction and another load.
+    /// The collections with a segment that hides deletes and must stay. They need a flush, a compaction and another load.
     pub collections: BTreeSet<CollectionId>,
 }
 

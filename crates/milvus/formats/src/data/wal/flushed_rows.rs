@@ -22,13 +22,13 @@ pub struct GrowingSegments(BTreeSet<SegmentId>);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FlushedRows {
     pub segment: SegmentId,
-    /// Its virtual channel.
+    /// The flushed rows' virtual channel.
     pub shard: String,
     /// None of its rows is older.
     pub from: HybridTs,
     /// None of the stored ones is newer.
     pub to: HybridTs,
-    /// Their number; 0 if the segment was dropped.
+    /// The number of flushed rows; 0 if the segment was dropped.
     pub count: u64,
     /// Whether the segment gets no more rows.
     pub is_final: bool,

@@ -34,7 +34,7 @@ pub struct LaterChange {
     pub times: BTreeMap<String, HybridTs>,
     /// The inserts and deletes of its collection that follow it and are left out, up to the next such change.
     pub later_writes: u64,
-    /// Its first message.
+    /// The change's first message.
     properties: Properties,
     payload: Vec<u8>,
 }

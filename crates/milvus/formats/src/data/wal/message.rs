@@ -30,7 +30,7 @@ const ID_OF_CLOSING_TICK: u64 = 0x65_79_72_69_65;
 /// A message of the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogMessage<'m> {
-    /// Its time; 0 if it is unreadable. All messages of one request have the same.
+    /// The message's time; 0 if it is unreadable. All messages of one request have the same.
     pub time: HybridTs,
     /// What it does.
     pub body: Body,
@@ -53,25 +53,26 @@ pub struct Transaction {
 /// What a message does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Body {
-    /// It promises that nothing older follows in its channel.
+    /// The message promises that nothing older follows in its channel.
     Tick,
-    /// It inserts rows into a segment.
+    /// The message inserts rows into a segment.
     Insert(Rows),
-    /// It deletes older rows by their primary keys. An upsert is a delete and an insert with the same time.
+    /// The message deletes older rows by their primary keys. An upsert is a delete and an insert with the same time.
     Delete(Rows),
-    /// It announces a segment, before the first insert into it.
+    /// The message announces a segment, before the first insert into it.
     NewSegment(NewSegment),
-    /// It begins a transaction.
+    /// The message begins a transaction.
     Begin,
-    /// It ends a transaction, whose messages take effect at this time.
+    /// The message ends a transaction, whose messages take effect at this time.
     Commit,
-    /// It ends a transaction without effect.
+    /// The message ends a transaction without effect.
     Rollback,
     /// Another change, such as the creation of a collection. [`LaterChanges`](super::LaterChanges) finds those that the keys lack.
     Other,
-    /// It goes to a single shard, and its type or its form is that of a newer Milvus, such as a chunk of a split message.
+    /// The message goes to a single shard, and its type or its form is that of a newer Milvus, such as a chunk of a split
+    /// message.
     Unknown,
-    /// It is not a message of Milvus.
+    /// The bytes are not a message of Milvus.
     Unreadable,
 }
 
@@ -80,7 +81,7 @@ pub enum Body {
 pub struct Rows {
     /// Where they are. A delete has no segment, and the partition -1 if it applies to all.
     pub path: SegmentPath,
-    /// Their number.
+    /// The number of rows.
     pub count: u64,
 }
 
@@ -120,7 +121,7 @@ impl<'m> LogMessage<'m> {
         payload
     }
 
-    /// Whether it is such a tick.
+    /// Whether the message is such a tick.
     pub fn is_closing_tick(&self) -> bool {
         self.body == Body::Tick && self.payload == Self::encode_closing_tick(self.time)
     }

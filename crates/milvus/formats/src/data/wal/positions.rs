@@ -51,13 +51,13 @@ struct Progress {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shard {
     pub collection: CollectionId,
-    /// Its virtual channel.
+    /// The shard's virtual channel.
     pub channel: String,
-    /// Its physical channel.
+    /// The shard's physical channel.
     pub physical: String,
     /// When the collection was created.
     pub created: HybridTs,
-    /// Its writes up to this time are in object storage.
+    /// The shard's writes up to this time are in object storage.
     pub checkpoint: HybridTs,
     start_id: Option<Vec<u8>>,
     checkpoint_id: Option<Vec<u8>>,
@@ -72,11 +72,11 @@ pub struct PhysicalChannel {
     pub log_id: Option<u64>,
     /// Where its consumers continue after a crash: each reads the messages after that time, from that ID on.
     pub checkpoints: Vec<(HybridTs, Vec<u8>)>,
-    /// The same for the creation of its collections.
+    /// Like `checkpoints`, for the creation of its collections.
     pub starts: Vec<(HybridTs, Vec<u8>)>,
     /// Where its streaming node has been. That is saved seconds after a write, a checkpoint only after a flush.
     pub progress: Option<(HybridTs, Vec<u8>)>,
-    /// Whether that is absent because its ID cannot be parsed.
+    /// Whether `progress` is absent because its ID cannot be parsed.
     pub has_unreadable_progress: bool,
     /// The queue that its newest checkpoint names.
     pub queue: Option<NamedQueue>,
@@ -264,7 +264,7 @@ impl LogPositions {
         self.own_logs().filter_map(Log::format).max().unwrap_or_default()
     }
 
-    /// Whether its logs show the Woodpecker of Milvus 3.0 and of late releases of 2.6.
+    /// Whether Milvus's logs show the Woodpecker of Milvus 3.0 and of late releases of 2.6.
     pub fn has_later_woodpecker(&self) -> bool {
         self.own_logs().any(|log| log.format() == Some(WoodpeckerFormat::V6))
     }
@@ -279,7 +279,7 @@ impl LogPositions {
         self.own_logs().next().is_some()
     }
 
-    /// Whether it has one for the channel of each shard.
+    /// Whether Milvus has one for the channel of each shard.
     pub fn has_all_woodpecker_logs(&self) -> bool {
         self.shards.iter().all(|shard| self.log_id(&shard.physical).is_some())
     }
@@ -314,7 +314,7 @@ impl LogPositions {
         Self { later_servers, ..self }
     }
 
-    /// Those servers, if they may have later segments of a physical channel's log.
+    /// Woodpecker's servers, if they may have later segments of a physical channel's log.
     pub fn later_servers(&self, physical: &str) -> Option<&[String]> {
         if self.woodpecker.get(physical)?.may_be_served() { self.later_servers.as_deref() } else { None }
     }

@@ -75,7 +75,7 @@ pub struct Replay {
     until: HybridTs,
 
     replayed: BTreeMap<CollectionId, Replayed>,
-    /// The same by virtual channel, without segments.
+    /// The replayed writes by virtual channel, without segments.
     replayed_shards: BTreeMap<String, ReplayedShard>,
     /// The segments that get rows: their virtual channel, the number of rows, and the newest time.
     written: BTreeMap<SegmentPath, (String, u64, HybridTs)>,

@@ -29,7 +29,7 @@ pub struct ReplayedShard {
 pub struct ReplayedSegment {
     /// Where it is.
     pub path: SegmentPath,
-    /// It has at least so many rows once they are flushed.
+    /// The segment has at least so many rows once they are flushed.
     pub rows: u64,
     /// The hybrid timestamp of the newest replayed row.
     pub newest_ts: u64,
@@ -38,13 +38,13 @@ pub struct ReplayedSegment {
 /// Whether Milvus has some writes. The greatest value of several parts is that of the whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Presence {
-    /// It has them.
+    /// Milvus has the writes.
     Present,
     /// The evidence is gone.
     Unknown,
     /// There is no evidence yet.
     Waiting,
-    /// It is missing some.
+    /// Milvus is missing some of the writes.
     Missing,
 }
 

@@ -25,7 +25,7 @@ pub struct KeySample {
 /// Of two changes with the same time, the greater one counts: a delete removes only older rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Presence {
-    /// It was deleted in one partition, and may be in another.
+    /// The key was deleted in one partition, and may be in another.
     Unknown,
     Absent,
     Present,
@@ -37,7 +37,7 @@ impl KeySample {
         self.expression(Presence::Present)
     }
 
-    /// The same for rows that must not exist.
+    /// Like `present`, for rows that must not exist.
     pub fn absent(&self) -> Option<(String, u64)> {
         self.expression(Presence::Absent)
     }

@@ -26,9 +26,9 @@ type SegmentKey = (SegmentPath, String, bool);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewLog {
     pub collection: CollectionId,
-    /// Its path below the folder of a backup.
+    /// The log's path below the folder of a backup.
     pub path: String,
-    /// Its content.
+    /// The log's content.
     pub bytes: Vec<u8>,
 }
 

@@ -24,9 +24,10 @@ const NODES_OF_QUORUM: u32 = 5;
 /// The version of Woodpecker's files. Milvus 3.0 reads both; earlier releases of Woodpecker read only their own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum WoodpeckerFormat {
-    /// That of v0.1.3 to v0.1.14, in Milvus 2.6.0 to 2.6.23.
+    /// The format of v0.1.3 to v0.1.14, in Milvus 2.6.0 to 2.6.23.
     V5,
-    /// That of v0.1.29, of v0.1.33 in Milvus 3.0, and of v0.1.42 in later releases of 2.6. Its keys of segments name their servers.
+    /// The format of v0.1.29, of v0.1.33 in Milvus 3.0, and of v0.1.42 in later releases of 2.6. Its keys of segments name
+    /// their servers.
     #[default]
     V6,
 }
@@ -37,9 +38,9 @@ pub type WoodpeckerSegments = Arc<BTreeMap<i64, WoodpeckerSegment>>;
 /// What the key of a segment says.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WoodpeckerSegment {
-    /// Whether it grows, and where it is.
+    /// Whether the segment grows, and where it is.
     pub state: WoodpeckerState,
-    /// Its last entry; -1 if it has none, or is active.
+    /// The segment's last entry; -1 if it has none, or is active.
     pub last_entry: i64,
     /// The addresses of the servers that store it; none for the server inside Milvus.
     pub servers: Vec<String>,
@@ -50,9 +51,9 @@ pub struct WoodpeckerSegment {
 /// The state of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum WoodpeckerState {
-    /// It may get more entries.
+    /// The segment may get more entries.
     Active,
-    /// It gets no more. Its servers may not have copied it to the bucket.
+    /// The segment gets no more. Its servers may not have copied it to the bucket.
     Completed,
     /// Milvus reads it from the bucket.
     Sealed,
@@ -63,7 +64,7 @@ pub enum WoodpeckerState {
 pub struct NewWoodpecker {
     /// The version of files that it reads.
     pub format: WoodpeckerFormat,
-    /// That Milvus's roots, with the prefix of Woodpecker's keys.
+    /// The roots of the restored Milvus, with the prefix of Woodpecker's keys.
     pub roots: Roots,
     has_keys: bool,
 }
@@ -85,7 +86,7 @@ pub(super) struct Log {
     newest: Option<(i64, Writer)>,
     /// When that was created.
     newest_ms: u64,
-    /// Its segments, whoever has written them.
+    /// The log's segments, whoever has written them.
     pub(super) segments: WoodpeckerSegments,
 }
 
@@ -181,12 +182,12 @@ impl Log {
         })
     }
 
-    /// Whether its newest messages are on the disks of Woodpecker's own servers.
+    /// Whether the log's newest messages are on the disks of Woodpecker's own servers.
     pub(super) fn is_of_service(&self) -> bool {
         matches!(self.newest, Some((_, Writer::Service)))
     }
 
-    /// Its segments if it is of a service; otherwise none, since its files show them.
+    /// The log's segments if it is of a service; otherwise none, since its files show them.
     pub(super) fn served_segments(&self) -> WoodpeckerSegments {
         if self.is_of_service() { self.segments.clone() } else { WoodpeckerSegments::default() }
     }

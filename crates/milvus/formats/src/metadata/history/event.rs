@@ -78,7 +78,7 @@ pub struct MilvusEvent {
     pub database: Option<String>,
     /// The collection that changed, or that the subject belongs to.
     pub collection: Option<String>,
-    /// Its ID, which stays when it is renamed.
+    /// The collection's ID, which stays when it is renamed.
     #[serde(serialize_with = "as_text")]
     pub collection_id: Option<CollectionId>,
     /// The number of rows affected.
@@ -91,7 +91,7 @@ pub struct MilvusEvent {
     /// Whether Milvus has recorded where the change begins. Otherwise `first_revision` is inferred, and writes may follow it.
     #[serde(skip)]
     pub is_task: bool,
-    /// Its name before this change, if that was another.
+    /// The collection's name before this change, if that was another.
     #[serde(skip)]
     pub renamed_from: Option<String>,
     /// For a privilege: the object that it is on, such as `database.collection`.

@@ -67,7 +67,7 @@ impl Deployments {
         self.all.iter_mut().for_each(|one| one.load(change));
     }
 
-    /// The same for a key that was created at this revision, which tells where an unfinished task has begun.
+    /// Like `load`, for a key that was created at this revision, which tells where an unfinished task has begun.
     pub fn load_created(&mut self, change: KeyChange<'_>, revision: i64) {
         self.load(change);
         self.all.iter_mut().for_each(|one| one.tasks.date_new(revision));

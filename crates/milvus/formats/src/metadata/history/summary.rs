@@ -18,7 +18,7 @@ pub struct CollectionSummary {
     pub root: String,
     pub database: String,
     pub name: String,
-    /// Its ID, in decimal.
+    /// The collection's ID, in decimal.
     pub id: String,
     pub loaded: bool,
     /// Rows in object storage, including deleted ones that are not compacted yet.
@@ -32,7 +32,7 @@ pub struct CollectionSummary {
     pub partitions: Vec<NamedPart>,
     pub indexes: Vec<NamedPart>,
     pub aliases: Vec<String>,
-    /// Its live segments.
+    /// The collection's live segments.
     pub segments: Vec<SegmentSummary>,
 }
 
@@ -40,17 +40,17 @@ pub struct CollectionSummary {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct NamedPart {
     pub name: String,
-    /// Its type and parameters; for a partition, its rows.
+    /// The part's type and parameters; for a partition, its rows.
     pub detail: String,
 }
 
 /// A live segment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct SegmentSummary {
-    /// Its ID, in decimal.
+    /// The segment's ID, in decimal.
     pub id: String,
     pub state: SegmentState,
-    /// Its rows in object storage.
+    /// The segment's rows in object storage.
     pub rows: i64,
     /// Size of its logs according to the metadata.
     pub bytes: u64,

@@ -54,7 +54,7 @@ pub struct References {
     segments: PagedMap<SegmentPath, SegmentState>,
     /// Whether each index is live, and not deleted.
     indexes: BTreeMap<(CollectionId, IndexId), bool>,
-    /// The same for each build, with its index.
+    /// Like `indexes`, for each build, with its index.
     builds: PagedMap<(SegmentPath, BuildId), (IndexId, bool)>,
     lineage: Lineage,
     documents: Documents,
@@ -281,7 +281,7 @@ impl References {
         self.objects.iter().map(|(name, namings)| self.describe(&name, &namings))
     }
 
-    /// The same from this name on.
+    /// Like `iter`, but from this name on.
     pub fn iter_from(&self, first: &ObjectName) -> impl Iterator<Item = ObjectRef> + use<'_> {
         self.objects.iter_from(first).map(|(name, namings)| self.describe(&name, &namings))
     }

@@ -20,7 +20,7 @@ pub(crate) enum Unnamed {
     /// The value has a form that is not known. Its objects are somewhere below the root path.
     #[error("{0}")]
     Form(String),
-    /// It has a path that cannot be archived, however the object is found.
+    /// The object has a path that cannot be archived, however the object is found.
     #[error("{0}")]
     Path(String),
 }
@@ -167,7 +167,7 @@ pub(crate) fn written(path: &str, at: &ObjectRoot) -> Result<ObjectName, Unnamed
     Ok(below.and_then(ObjectName::parse_log).unwrap_or(ObjectName::AsWritten(relative)))
 }
 
-/// The same for a text index or JSON statistics. With local storage, their path may be a relative one.
+/// Like `written`, for a text index or JSON statistics. With local storage, their path may be a relative one.
 fn written_statistics(path: &str, at: &ObjectRoot) -> Result<ObjectName, Unnamed> {
     written(path, at).or_else(|_| safe(path).map(ObjectName::AsWritten)).map_err(Unnamed::without_rows)
 }

@@ -26,7 +26,7 @@ pub enum ChangeReason {
     Connection,
     /// Replication to or from another cluster, which knows nothing of the restore.
     Replication,
-    /// Its objects are missing and not required.
+    /// The key's objects are missing and not required.
     ObjectsGone,
     /// An index or statistics without files, which Milvus computes again.
     Rebuild,

@@ -42,7 +42,7 @@ pub struct StoredMetadata<'k> {
 /// A collection at one revision. Its binlogs have no paths and sizes yet.
 #[derive(Debug, Clone, Default)]
 pub struct ArchivedCollection {
-    /// Its metadata.
+    /// The collection's metadata.
     pub backup: CollectionBackup,
     pub database: DatabaseBackup,
     /// How it was loaded.

@@ -125,7 +125,7 @@ struct Run<'r> {
     flushed: OnceCell<Flushed>,
     /// Limits the warning about unavailable binlog lists to one per run.
     unlisted: Once,
-    /// The same for the list of imports.
+    /// Like `unlisted`, for the list of imports.
     imports_unlisted: Once,
     /// Whether the metadata is completed from Milvus's etcd.
     reads_keys: bool,

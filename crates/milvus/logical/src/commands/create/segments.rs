@@ -30,9 +30,9 @@ pub(super) struct Copied {
     pub(super) objects: BTreeMap<String, Object>,
     /// Number and bytes of those that this run has copied.
     pub(super) copied: (u64, u64),
-    /// Those that an earlier run had copied.
+    /// The binlogs that an earlier run had copied.
     pub(super) kept: u64,
-    /// Those referenced in another backup.
+    /// The binlogs referenced in another backup.
     pub(super) held: u64,
 }
 
@@ -50,7 +50,7 @@ struct Job {
     from: String,
     to: String,
     len: u64,
-    /// Whether it is an insert log, not a delta log.
+    /// Whether the log is an insert log, not a delta log.
     rows: bool,
 }
 

@@ -18,7 +18,7 @@ use crate::Result;
 pub(crate) struct L0Deletes(BTreeMap<(i64, String), Deletes>);
 
 impl L0Deletes {
-    /// Those that may apply to a segment.
+    /// The deletes that may apply to a segment.
     pub(super) fn of(&self, segment: &SegmentBackup) -> impl Iterator<Item = &Deletes> {
         let applicable = self.0.iter().filter(|((partition, channel), _)| reaches(*partition, channel, segment));
         applicable.map(|(_, deletes)| deletes)

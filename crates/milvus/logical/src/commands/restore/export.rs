@@ -32,7 +32,7 @@ const ALL: i64 = 0;
 /// The rows of an exported collection.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ExportedRows {
-    /// Their number, including deleted ones.
+    /// The number of exported rows, including deleted ones.
     count: u64,
     /// Whether a compaction can remove some: deleted or expired ones.
     may_shrink: bool,

@@ -183,7 +183,7 @@ pub(super) fn advise_new_start(item: &Item, journal: &Journal) -> &'static str {
     }
 }
 
-/// The same after an import whose outcome is unknown.
+/// Like `advise_new_start`, but after an import whose outcome is unknown.
 pub(super) fn advise_after_unknown_import(item: &Item, journal: &Journal) -> String {
     let effect = if has_own_rows(item, journal) { "" } else { ", which restores this collection from the beginning" };
     format!("{}{effect}", advise_new_start(item, journal))

@@ -75,7 +75,7 @@ fn misses_column_groups(milvus: &Milvus, settings: &Settings) -> bool {
     settings.storage.provider == Provider::Local && is_nesting
 }
 
-/// The same for a build whose version does not tell. Every Milvus imports converted files.
+/// Like `misses_column_groups`, for a build whose version does not tell. Every Milvus imports converted files.
 pub(super) fn may_miss_column_groups(milvus: &Milvus, settings: &Settings) -> bool {
     let may_nest = ReleaseFault::NestsLocalFiles.may_affect_version(milvus.version_text());
     settings.storage.provider == Provider::Local && may_nest

@@ -31,7 +31,7 @@ pub(super) struct NewTimes {
     old: Vec<i64>,
     /// The rows of each segment whose keys their partition has.
     present: BTreeMap<i64, Rows>,
-    /// Whether those rows are left out.
+    /// Whether the rows whose keys their partition has are left out.
     omits_present: bool,
     /// Older rows have outlived the collection's TTL, and a new timestamp would bring them back.
     pub(super) expired_before: u64,

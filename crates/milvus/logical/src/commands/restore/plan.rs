@@ -85,12 +85,12 @@ pub struct Item {
 }
 
 impl Item {
-    /// Its name when the restore is complete.
+    /// The collection's name when the restore is complete.
     pub(super) fn final_name(&self) -> &CollectionName {
         self.replaces.as_ref().unwrap_or(&self.target)
     }
 
-    /// Its schema, which only a snapshot export may lack.
+    /// The collection's schema, which only a snapshot export may lack.
     pub(super) fn schema(&self) -> Result<&CollectionSchema> {
         self.collection.schema.as_ref().ok_or_else(|| {
             Error::new(ErrorKind::Damaged, format!("the backup has no schema for {}", self.source))

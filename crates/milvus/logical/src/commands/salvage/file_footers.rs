@@ -27,7 +27,7 @@ const DAMAGE_NAMED: usize = 5;
 /// What header and footer of an insert log say.
 struct Footer {
     rows: u64,
-    /// Its one field, or the fields of a column group.
+    /// The file's one field, or the fields of a column group.
     fields: Vec<(i64, ObservedField)>,
     /// For a column group: the name of each field, and the size of its values in bytes.
     columns: Vec<(i64, String, u64)>,

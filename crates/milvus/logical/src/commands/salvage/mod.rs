@@ -311,7 +311,7 @@ impl FoundSegment {
         self.logs.batches.iter().position(|rows| *rows > 0)
     }
 
-    /// Whether its rows are scanned.
+    /// Whether the segment's rows are scanned.
     fn is_counted(&self) -> bool {
         !self.logs.inserts.is_empty() && !matches!(self.verdict, Verdict::Damaged(_) | Verdict::NotChosen)
     }

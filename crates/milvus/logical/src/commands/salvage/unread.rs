@@ -11,7 +11,7 @@ use crate::Error;
 
 /// Why a binlog can't be read.
 pub(super) enum Unread {
-    /// It is missing or corrupt. The text names it.
+    /// The object is missing or corrupt. The text names it.
     Damage(String),
     Store(Error),
 }

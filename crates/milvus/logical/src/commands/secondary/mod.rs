@@ -97,7 +97,7 @@ pub struct Planned {
     pub segments: usize,
     /// Number of indexes.
     pub indexes: usize,
-    /// Whether it is loaded afterwards.
+    /// Whether the collection is loaded afterwards.
     pub load: bool,
 }
 

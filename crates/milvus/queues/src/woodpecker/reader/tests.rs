@@ -16,7 +16,7 @@ use super::*;
 const FORMAT: WoodpeckerFormat = WoodpeckerFormat::V6;
 /// The shortest time between two rounds of the backup.
 const ROUND: Duration = Duration::from_millis(1250);
-/// That of an idle Milvus. Every third round confirms the channels.
+/// The time between rounds of an idle Milvus. Every third round confirms the channels.
 const IDLE_ROUND: Duration = Duration::from_millis(1500);
 const BATCH_BYTES: usize = 64 << 10;
 
@@ -276,7 +276,7 @@ impl Milvus {
 }
 
 impl Follower {
-    /// It continues after these messages.
+    /// The follower continues after these messages.
     fn new(milvus: &Milvus, messages: Vec<Message>) -> Self {
         let (bucket, requests) = FaultInjector::over(&milvus.bucket);
         let bytes = Arc::new(AtomicU64::new(0));

@@ -187,7 +187,7 @@ impl Adoption<'_> {
         uses
     }
 
-    /// Those of them whose objects were all copied. For later ones, the backup compares the name with the source.
+    /// The possible revisions whose objects were all copied. For later ones, the backup compares the name with the source.
     fn complete_ranges(&self, entry: &Entry) -> Vec<ReferencedRange> {
         let complete = |range: ReferencedRange| {
             let to = self.catalog.timeline(range.timeline)?.mirrored_to?;

@@ -29,7 +29,7 @@ pub struct Rebuilt {
     description: Option<String>,
     /// Incomplete revisions of the current timeline.
     holes: Vec<HoleFound>,
-    /// Those of earlier timelines, for which only a verification can record them.
+    /// The incomplete revisions of earlier timelines, for which only a verification can record them.
     earlier: Option<Verified>,
     /// Whether objects are missing or unconfirmed.
     is_incomplete: bool,
@@ -181,8 +181,8 @@ impl Rebuilt {
         self.description.as_deref().map(add_typed_flags)
     }
 
-    /// Whether it must not be recorded: another merge came first, or its findings are inconclusive because of an expiry
-    /// or a new timeline.
+    /// Whether the rebuilt index must not be recorded: another merge came first, or its findings are inconclusive because of
+    /// an expiry or a new timeline.
     pub fn is_outdated(&self, catalog: &Catalog) -> bool {
         let up_to = self.merged.up_to;
         let is_replaced = |seq: Seq| self.merged.from.is_none_or(|from| seq >= from) && seq <= up_to;

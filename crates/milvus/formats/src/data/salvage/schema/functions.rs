@@ -24,7 +24,7 @@ pub struct Function {
     pub input: Vec<String>,
     /// The names of the fields that it fills.
     pub output: Vec<String>,
-    /// Its parameters.
+    /// The function's parameters.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub params: BTreeMap<String, String>,
 }

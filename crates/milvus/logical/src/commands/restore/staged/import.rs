@@ -40,7 +40,7 @@ pub struct StagedRestore<'r> {
 pub struct StagedOutcome {
     /// The rows that Milvus has counted.
     pub rows: u64,
-    /// Whether they are loaded.
+    /// Whether the rows are loaded.
     pub is_loaded: bool,
     /// The results of a search; `None` if they are not loaded, or have no dense vectors.
     pub search_results: Option<usize>,

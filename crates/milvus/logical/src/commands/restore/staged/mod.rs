@@ -53,11 +53,11 @@ pub struct RunningMilvus {
 /// A collection to restore, and where.
 #[derive(Debug, Clone)]
 pub struct StagedCollection {
-    /// Its metadata, with the sizes of its binlogs, and the aliases and grants that it is to get.
+    /// The collection's metadata, with the sizes of its binlogs, and the aliases and grants that it is to get.
     pub source: ArchivedCollection,
-    /// Its name afterwards.
+    /// The collection's name afterwards.
     pub target: CollectionName,
-    /// Its only partition, if that is to be added to an existing collection.
+    /// The collection's only partition, if that is to be added to an existing collection.
     pub partition: Option<String>,
     /// Whether an existing collection may be replaced.
     pub replace: bool,

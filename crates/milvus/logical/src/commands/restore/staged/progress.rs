@@ -66,7 +66,7 @@ pub(super) struct Verified {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Replaced {
     pub(super) collection_id: i64,
-    /// Its new name.
+    /// The collection's new name.
     pub(super) name: String,
 }
 
