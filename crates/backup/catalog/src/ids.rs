@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use eyrie_basics::checked_text::{self, check_word, has_byte};
+use eyrie_basics::checked_text;
+use eyrie_basics::checked_text::{check_word, has_byte};
 pub use eyrie_basics::{Blake3, Revision, Sha256, UnixMillis, WriterId};
 use serde::{Deserialize, Serialize};
 

@@ -108,8 +108,10 @@ impl Catalog {
     fn forget_damaged_objects(&mut self, verified: &Verified) {
         self.damaged_unnamed.remove(&verified.full);
         let Some((line, full)) = self.full(verified.full) else { return };
-        let rows = if verified.damaged.len() < NAMED_MAX { line.rows.needed(full.taken.revision, verified.up_to) } else { None };
-        let rows: Vec<StoredPath> = rows.map(|one| one.file.stored.path.clone()).collect();
+        let mut rows: Vec<StoredPath> = Vec::new();
+        if verified.damaged.len() < NAMED_MAX {
+            rows.extend(line.rows.needed(full.taken.revision, verified.up_to).map(|one| one.file.stored.path.clone()));
+        }
         let line = line.id;
         let from = full.taken.revision;
         let of_chain = |uses: &Vec<ReferencedRange>| uses.iter().any(|one| one.meets(line, from, verified.up_to));
