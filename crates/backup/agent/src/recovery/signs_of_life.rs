@@ -6,12 +6,12 @@ use async_recursion::async_recursion as boxed;
 use eyrie_api::client::Address;
 use eyrie_archive::config::Config;
 use eyrie_archive::limits::WRITER_QUIET;
-use eyrie_archive::{Archive, Error, Result, When, is_dead};
+use eyrie_archive::{Archive, Error, ErrorKind, Result, When, is_dead};
 use eyrie_catalog::{Catalog, UnixMillis};
 use eyrie_deployment::recover::SignsOfLife;
 use eyrie_object_storage::crypto::Identities;
-use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::Reporter;
+use eyrie_object_storage::{self as storage, ids};
 use eyrie_restore::whole::{Clearance, MetadataTarget, ObjectMode, OldQueueUse, QueueTarget, Request};
 use eyrie_text::{advice, command, command_name};
 use futures::future::join_all;
@@ -39,8 +39,7 @@ pub(super) async fn check_store_is_reached_or_lost(
     let starts_milvus = request.changes.is_some() && request.metadata.is_some() && request.shard.is_none();
     let mut clearance = Clearance::Checked;
 
-    // the plan has more to say about such an archive
-    let Ok(state) = ArchiveState::read(config).await else { return Ok(clearance) };
+    let Some(state) = unless_plan_explains(ArchiveState::read(config).await)? else { return Ok(clearance) };
 
     let (listener, failure) = match find_listener(config).await {
         None => (None, Some("no endpoint responds".to_owned())),
@@ -89,6 +88,18 @@ pub(super) async fn check_store_is_reached_or_lost(
     let signs = SignsOfLife { data_dir: find_data_dir(&state, archive).await, ..signs };
     warn_or_refuse(signs.check_no_data(&why), is_harmless)?;
     Ok(clearance)
+}
+
+/// `None` for an archive that is missing or damaged: the plan fails on that too, and has more to say.
+///
+/// # Errors
+/// The archive's server does not respond. It may respond again to the plan, which would then run without this check.
+pub(super) fn unless_plan_explains<T>(reading: Result<T>) -> Result<Option<T>> {
+    match reading {
+        Ok(value) => Ok(Some(value)),
+        Err(error) if error.kind == ErrorKind::Storage(storage::ErrorKind::Unavailable) => Err(error),
+        Err(_) => Ok(None),
+    }
 }
 
 /// Whether a restore may replace objects in Milvus's bucket, or write to its queue.

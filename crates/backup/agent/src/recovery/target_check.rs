@@ -10,12 +10,12 @@ use eyrie_object_storage::bucket::BucketUrl;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_restore::whole::{Clearance, Invocation, ObjectMode, OldQueueUse, QueueTarget, Request};
 
-use super::signs_of_life::check_store_is_reached_or_lost;
+use super::signs_of_life::{check_store_is_reached_or_lost, unless_plan_explains};
 
 /// Checks the targets that a user has named. A dry run gets warnings instead of most errors.
 ///
 /// # Errors
-/// The restore would harm a Milvus that is running, or that may only be unreachable.
+/// The restore would harm a Milvus that is running, or that may only be unreachable; or the archive does not respond.
 #[boxed(?Send)]
 pub async fn check_target(
     config: &Config,
@@ -29,7 +29,7 @@ pub async fn check_target(
         Some(section) => is_in_place(section, request),
         None if request.metadata.is_none() && !may_replace_objects(request) => false,
         None => {
-            let Some(endpoints) = find_store_of_bucket(archive, request).await else { return Ok(Clearance::Checked) };
+            let Some(endpoints) = find_store_of_bucket(archive, request).await? else { return Ok(Clearance::Checked) };
             if config.source.endpoints.is_empty() {
                 config.source.endpoints = endpoints;
             }
@@ -78,13 +78,18 @@ fn is_own_bucket(section: &MilvusSection, request: &Request) -> bool {
 
 /// For a restore without a configuration: the endpoints of the archived store, if the target is the bucket of its Milvus.
 #[boxed(?Send)]
-async fn find_store_of_bucket(archive: &Archive, request: &Request) -> Option<Vec<String>> {
+async fn find_store_of_bucket(archive: &Archive, request: &Request) -> Result<Option<Vec<String>>> {
     // on a spare machine, the same path is another folder
-    if request.objects.to()?.bucket.server().is_empty() {
-        return None;
+    if request.objects.to().is_none_or(|to| to.bucket.server().is_empty()) {
+        return Ok(None);
     }
-    let catalog = archive.read_recent_catalog().await.ok()?.catalog;
-    let setup = archive.read_setup(&catalog, catalog.current().id, UnixMillis(i64::MAX)).await.ok()??;
-    let Config { source, milvus, .. } = setup.config().ok()?;
-    is_own_bucket(&milvus?, request).then_some(source.endpoints)
+    let Some(reading) = unless_plan_explains(archive.read_recent_catalog().await)? else { return Ok(None) };
+    let catalog = &reading.catalog;
+
+    // The plan warns of settings that cannot be read.
+    let Ok(Some(setup)) = archive.read_setup(catalog, catalog.current().id, UnixMillis(i64::MAX)).await else {
+        return Ok(None);
+    };
+    let Ok(Config { source, milvus: Some(section), .. }) = setup.config() else { return Ok(None) };
+    Ok(is_own_bucket(&section, request).then_some(source.endpoints))
 }

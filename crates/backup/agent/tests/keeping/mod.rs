@@ -18,4 +18,5 @@ mod replica_rows;
 mod shards;
 mod slices;
 mod tampering;
+mod target_check;
 mod traffic;
