@@ -99,7 +99,7 @@ pub fn read_history(file: &SnapshotFile, mut visit: impl FnMut(RevisionChanges))
 fn event(bytes: &[u8], tombstone: bool) -> Event {
     let bytes = Bytes::copy_from_slice(bytes);
     // validated by `SnapshotFile::history`
-    let view = record::view(&bytes).unwrap_or_default();
+    let view = record::view_valid(&bytes);
     if tombstone {
         return Event::Delete { key: bytes.slice(view.key) };
     }

@@ -151,6 +151,14 @@ pub fn view(record: &[u8]) -> Result<RecordView, RowError> {
     if view.key.is_empty() { Err(RowError::Invalid("the key is missing")) } else { Ok(view) }
 }
 
+/// [`view`] of a record that was validated when it was read.
+///
+/// # Panics
+/// A field is invalid.
+pub fn view_valid(record: &[u8]) -> RecordView {
+    view(record).expect("the record was validated when it was read")
+}
+
 /// Decodes the pair of a live record; key and value are slices of it.
 ///
 /// # Errors

@@ -51,7 +51,8 @@ pub fn count_and_hash(file: &SnapshotFile) -> Result<LiveSummary, eyrie_disk::Er
             (false, true) => Effect::Bump,
             (false, false) => Effect::Put,
         };
-        by_key.push(name_of(&bytes[record::view(bytes).unwrap_or_default().key]), (count, effect));
+        let key = if is_bump(bytes) { &[] } else { &bytes[record::view_valid(bytes).key] };
+        by_key.push(name_of(key), (count, effect));
         count += 1;
         Ok(())
     })?;

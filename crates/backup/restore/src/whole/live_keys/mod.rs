@@ -214,7 +214,7 @@ impl Summary {
         for Batch { bytes, spans } in batches {
             records_len += bytes.len() as u64;
             for record in spans.into_iter().map(|span| &bytes[span]) {
-                let view = record::view(record).unwrap_or_default();
+                let view = record::view_valid(record);
                 let numbers = [view.create_revision, view.mod_revision, view.version, view.lease.0];
                 digester.take(&record[view.key.clone()], &record[view.value], numbers);
                 finder.see(&record[view.key]);
@@ -263,7 +263,7 @@ impl LiveKeys {
         let written: HashSet<&Bytes> = edits.iter().filter(|edit| edit.to.is_some()).map(|edit| &edit.key).collect();
         let mut found = HashMap::new();
         for record in self.milvus.records() {
-            let view = record::view(&record).unwrap_or_default();
+            let view = record::view_valid(&record);
             if let Some(key) = written.get(&record.slice(view.key.clone())) {
                 let create_revision = view.create_revision;
                 let version = view.version;
@@ -284,7 +284,7 @@ impl LiveKeys {
     pub(crate) fn find_open_tasks(&self) -> OpenTasks {
         let mut tasks = OpenTasks::default();
         for record in self.milvus.records() {
-            let view = record::view(&record).unwrap_or_default();
+            let view = record::view_valid(&record);
             tasks.put(&record[view.key], &record[view.value], Revision(view.create_revision));
         }
         tasks

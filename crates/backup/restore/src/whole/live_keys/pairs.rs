@@ -67,7 +67,7 @@ impl Pairs {
     /// Keys and values. Each keeps its block in memory.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Bytes, Bytes)> + Clone {
         self.records().map(|record| {
-            let view = record::view(&record).unwrap_or_default();
+            let view = record::view_valid(&record);
             (record.slice(view.key), record.slice(view.value))
         })
     }

@@ -111,9 +111,9 @@ impl Runs {
         if !self.pushed.is_empty() && len + bytes.len() > self.run_len {
             self.close_run(true)?;
         }
+        let key = record::view(bytes).map_err(io::Error::other)?.key;
         let start = self.buffer.len();
         self.buffer.extend_from_slice(bytes);
-        let key = record::view(bytes).unwrap_or_default().key;
         let record = start..self.buffer.len();
         let key = start + key.start..start + key.end;
         self.pushed.push(Pushed { at, tombstone, record, key });
