@@ -38,6 +38,15 @@
 //! # Writing
 //!
 //! Capture and maintenance ask for the capability [`unguarded`].
+//!
+//! # What else to use
+//!
+//! | for | use |
+//! |---|---|
+//! | what a restore warns of, leaves out or advises | `Warning`, `Loss` and `Remedy` in [`findings`] |
+//! | times that users type | [`typed_time`] |
+//! | temporary files with decrypted data | [`scratch`] |
+//! | a thread that runs a part of the backup; the default stack is too small | [`threads`] |
 
 pub mod blocks;
 pub mod change;

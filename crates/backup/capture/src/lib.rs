@@ -9,7 +9,7 @@
 //! [`snapshot::BackupJob`] opens source and archive, and [`tail`] runs the backup. It owns the catalog's writer: other work
 //! sends its records there. Nothing is deleted without a plan from `eyrie_catalog`.
 //!
-//! Other crates get an archive only as an `Archive`. Modules that these pages hide are public for the tests of `agent`.
+//! Modules that these pages hide are public for the tests of `agent`.
 //!
 //! Each line uses only those below it:
 //!

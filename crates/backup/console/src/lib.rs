@@ -11,6 +11,8 @@
 //! ```
 //! It runs on threads of its own, so that no page delays the backup. It never changes keys of the source: it shows the
 //! commands that do. The pages are in `web/`, the API's definition is `openapi.yaml`.
+//!
+//! A new route goes to `api/` and to `openapi.yaml`, and a new file of the pages to `assets.rs`.
 
 mod access;
 mod actions;

@@ -1,4 +1,17 @@
 //! `eyrie backup`: continuous backup of a complete Milvus to a bucket.
+//!
+//! # Adding a command
+//!
+//! 1. Add a file here, and a variant to `Command`. `conclude` turns its error into a message and an exit code. `acknowledge.rs` is
+//!    a small example, and `help.rs` gives the command its group.
+//! 2. Flatten `Settings` and `Output` into its flags, and `Moment` if it takes a point in time. `Settings::archive_with` finds
+//!    configuration and key.
+//! 3. Put its rules into the crate `capture` or `restore`, or into `agent` if they need both. To add a record beside a running
+//!    backup, use `maintenance::requests` of `capture`.
+//! 4. If it executes a plan, do that within `Archive::holding`. A lease is written before each read of a point, unless
+//!    `choose_leasing` makes an exception for a dry run or a view.
+//! 5. Let messages propose it with `command!`. `proposal_tests.rs` gives these commands to the real parser.
+//! 6. Add it to the black-box test `every_command`, and renew the reference.
 
 mod acknowledge;
 mod check;

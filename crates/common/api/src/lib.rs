@@ -1,6 +1,9 @@
 //! gRPC messages and stubs of etcd and Milvus, and an etcd client.
 //!
 //! The code in `generated/` is created from `proto/` by `EYRIE_BLESS=1 cargo test -p eyrie-api generated::`.
+//!
+//! The client repeats only reads. `Client::read_range` reads a large range in pages, `root_cause` names the cause of a failed
+//! connection, and `Sites` lets a local server reject the requests of other web sites.
 
 pub mod client;
 pub mod connection;

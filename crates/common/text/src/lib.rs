@@ -7,6 +7,16 @@
 //! ```
 //! Unambiguous deviations are accepted. For others, the error has the line, the cause and a solution. Errors never
 //! contain the content of a file, because it may be a secret.
+//!
+//! # Text for users
+//!
+//! | for | use |
+//! |---|---|
+//! | the form of an error: what failed, what is safe, the next step | `error_message`, `error_line` |
+//! | names from users, in text and in commands | `printable`, `shell_word` |
+//! | hiding secrets and control characters in every output | `safe_text`, `safe_json` |
+//! | a proposed command, with the user's `--config` or `--archive` | `command!`; `advice!` for a sentence, `command_name!` for a name alone |
+//! | such text in the archive | `remove_typed_flags` on the way in, `add_typed_flags` on the way out |
 
 pub mod build;
 mod command;

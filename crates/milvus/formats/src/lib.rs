@@ -17,6 +17,21 @@
 //! `undo` the decisions and requests that take back a period of writes.
 //!
 //! This crate is pure: it does no I/O, reads no clock and never deletes anything.
+//!
+//! # Adding a class of keys
+//!
+//! 1. Add a variant to `Key` in `metadata/key.rs`, and parse it in `metadata/key/parse.rs`. Two defaults apply silently:
+//!    `Key::print` puts it below `meta/`, and `generation_of_key` in `metadata/layout.rs` lets Milvus 2.3 read it.
+//! 2. If a backup needs the value, add its fields to `proto/meta.proto`, run
+//!    `EYRIE_BLESS=1 cargo test -p eyrie-milvus-formats generated::`, and decode it in `metadata/value.rs`.
+//! 3. If it names objects, add it to `names_objects` and `read` in `metadata/references/values.rs`, and new kinds of names to
+//!    `data/object.rs`. If it decides whether other objects are required, see `metadata/references/need.rs`, and remove in
+//!    `forget` what `read` has stored. To show it in `history`, see `metadata/history/item.rs`.
+//! 4. Decide what a restore does with it: `why_dropped` in `metadata/transform/mod.rs`, or `metadata/transform/queue.rs` if that
+//!    depends on the queue. For an older Milvus, see `metadata/downgrade.rs`. If the value has paths as text, add their fields to
+//!    `move_paths`; otherwise a restore to another root keeps the old paths.
+//! 5. Describe it in docs/format/milvus.md. Copy lines in `tests/golden/v3_0_1.txt`, and run
+//!    `EYRIE_BLESS=1 cargo test -p eyrie-milvus-formats golden::`, which writes what a backup sees in these keys.
 
 mod data;
 mod error;

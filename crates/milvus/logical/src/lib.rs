@@ -11,6 +11,9 @@
 //!
 //! A backup is complete once `meta/backup_meta.json` exists, which is written last. Success is reported only after row
 //! counts were compared: Milvus reports an import without any rows as completed.
+//!
+//! `commands` has the operations, `repository` the stored files with their locks and encryption, and `config` reads both
+//! generations of `backup.yaml`.
 
 mod clients;
 mod commands;

@@ -1,6 +1,19 @@
 //! Reads and rebuilds the message queue that is Milvus's write-ahead log: rocksmq, Kafka, Pulsar or Woodpecker.
 //!
 //! Messages are opaque here. `docs/format/queues.md` describes what is read and written of each queue.
+//!
+//! # Adding a queue
+//!
+//! 1. Add a folder that implements `Backend` (`backend.rs`), with a `QueueReader` and a `Sink`. `network.rs` has TLS, frames and
+//!    retries for a broker.
+//! 2. Add a variant to `QueueKind` in the crate `formats` (`metadata/queue.rs`), and to `QueueConfig` in `config.rs`. The compiler
+//!    then asks what the kind can do, how its IDs are ordered and numbered, and for its settings, commands and secret. The backup
+//!    decides by those answers.
+//! 3. In the crate `deployment`, add a variant to `Queue` in `settings/queue.rs`, read it from Milvus's settings there, and list
+//!    these settings in `settings/table.rs`.
+//! 4. Describe it in docs/format/queues.md and docs/rows.md.
+//! 5. It must pass `tests/conformance.rs`. Copy `tests/peers/heavy/pulsar.rs` to run that suite on the real broker, and add the
+//!    queue to the black-box test `rows::real_milvus`.
 
 mod backend;
 mod batch;

@@ -1,4 +1,7 @@
 //! The interface of the store for services: a handle that acts on behalf of a caller.
+//!
+//! A read first waits for a read index, unless the member is the only voter. It holds the state's lock only while it selects
+//! records, and fetches them from the tables afterwards. Long reads select their records in steps, on other threads.
 
 mod health;
 mod long_reads;

@@ -2,6 +2,8 @@
 //!
 //! Deterministic and free of I/O, clocks, randomness and threads: the same commands in the same order produce the same
 //! responses and the same tables on every member.
+//!
+//! Rejected requests and fatal errors have different types, so that `?` cannot turn one into the other.
 
 mod apply;
 mod cluster;

@@ -17,6 +17,9 @@
 //! verify    rows, searches and the backup after the start
 //! ```
 //! Whoever calls these has stopped what must not run. Each function can be repeated after an interruption.
+//!
+//! All workers must report the same hash of the keys. Without containers, `plain` examines in its own process, and executes the
+//! steps as one ordinary restore.
 
 mod data_dir;
 mod described;

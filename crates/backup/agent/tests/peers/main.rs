@@ -1,4 +1,4 @@
-//! The tests of `repository`, `capture`, `restore` and `agent` that need a real etcd.
+//! The tests of `archive`, `source`, `capture`, `restore` and `agent` that need a real etcd.
 
 #[path = "../common/mod.rs"]
 mod common;

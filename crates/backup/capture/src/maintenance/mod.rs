@@ -1,4 +1,15 @@
 //! Maintains an archive: verification, repair, retention and replicas.
+//!
+//! ```text
+//! verify        checks the files; `repair` and `repair_from` replace damaged ones
+//! expire        executes a plan of retention; `forget` deletes on request
+//! replica       copies the archive, in rounds
+//! locks  keys   extend Object Lock; add and remove recipients
+//! migrate       changes the format; `lost_catalog` rebuilds the catalog
+//! requests      how a command gets its record written by a running backup
+//! ```
+//! Only one process writes records. A job of the agent sends its records to the tail, and another process leaves a request in
+//! the archive.
 
 pub mod cost;
 pub mod expire;

@@ -1,4 +1,14 @@
 //! The tail: archives the changes between two full snapshots as immutable change-log segments.
+//!
+//! ```text
+//! begin     where to continue, and whether a new timeline begins
+//! run       the main loop, which owns the catalog's writer
+//!           revisions ─▶ batcher ─▶ pieces: store, record ─▶ merging of short segments
+//! fulls     full snapshots meanwhile; `logins` and `setup` say when an extra one is due
+//! commands  records of the agent's jobs; `requests` has those of other processes
+//! resume    the next run after an outage
+//! ```
+//! The commands `take` and `tail` and the agent all use `run`.
 
 #[doc(hidden)]
 pub mod batcher;

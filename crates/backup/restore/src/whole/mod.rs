@@ -9,7 +9,7 @@
 //! [`PreparedRestore::run`] executes it, and can be interrupted at any point; the same request completes the rest. It
 //! succeeds only after the result was verified.
 //!
-//! A *target* is where data goes; what is restored is a `RecoveryPoint` of the crate `archive`.
+//! A *target* is where data goes; what is restored is a `RecoveryPoint` of the crate `catalog`.
 
 mod agent;
 mod clearance;

@@ -5,6 +5,22 @@
 //!       ▲                                                                   │
 //!       └─────────────────────────── response ──────────────────────────────┘
 //! ```
+//!
+//! On a busy member, the raft thread writes the log and the apply thread applies it. On an idle one, the thread that received the
+//! request does both for puts and small transactions (`raft_thread`, `apply_queue`).
+//!
+//! | thread | work |
+//! |---|---|
+//! | `raft` | consensus and log; with several voters, `wal` writes the log |
+//! | `peer` | connections to other members |
+//! | `apply` | the state machine |
+//! | `tables-write` | commits to redb |
+//! | `wal-prepare`, `reclaim` | preallocate the next log segment; free the space of deleted files |
+//! | `maintenance` | lease expiry, alarms, automatic compaction, free disk space |
+//! | `accept`, `client-N` | accept connections; serve clients, one thread per core |
+//! | tokio's blocking threads | long reads, large messages, history of watches, password hashes |
+//!
+//! Bounded queues connect the threads. Long tasks run on threads of their own, at low priority (`background`).
 
 pub(crate) mod adoption;
 mod apply;

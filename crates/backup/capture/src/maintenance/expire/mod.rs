@@ -1,4 +1,4 @@
-//! Applies the retention policy: the plan of the `archive` crate is recorded first, then executed.
+//! Applies the retention policy: the plan of the crate `catalog` is recorded first, then executed.
 //!
 //! ```text
 //! plan (full snapshots, change log, merged files, records) + objects that no retained revision needs

@@ -1,4 +1,4 @@
-//! Copies an archive to a replica, in rounds that the `archive` crate plans.
+//! Copies an archive to a replica, in rounds that the crate `catalog` plans.
 //!
 //! ```text
 //! read the origin ─▶ plan ─▶ copy files, each checked against its hash ─▶ records; the last one commits the round

@@ -3,6 +3,9 @@
 //! ```text
 //! objects (each atomically) ─▶ message queue ─▶ snapshot_file or data_dirs, read back ─▶ RestoreReport
 //! ```
+//!
+//! After an interruption, the same restore skips the objects that the target bucket has. A marker file next to the data
+//! directories tells them from those of a live store.
 
 mod copying;
 mod data_dirs;

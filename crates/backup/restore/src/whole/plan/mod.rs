@@ -1,10 +1,14 @@
-//! What a restore will do. Changes nothing.
+//! What a restore will do. Writes only temporary files and, except in a dry run, the lease of its point.
 //!
 //! ```text
-//! point ──────────▶ metadata, login ─▶ planner: instances ─▶ milvus, documents ─▶ copies or bucket_check ─▶ plan
-//! recovery point    live keys, users   choose keys            choose objects       compare with the target
+//! prepare    checks the target of the metadata, and reads the catalog
+//! point      which point in time the request means; `gap` refuses a default that takes intact collections back
+//! metadata   full snapshot + change log ─▶ live keys; `login` adds the users
+//! planner    instances ─▶ queue and rows ─▶ objects to copy or to check ─▶ changes of the keys ─▶ revision
+//! fallback   plans again where files are damaged; `replica_plan` decides whether a replica gives more
 //! ```
-//! The result is a [`RestorePlan`] for the user, and a [`PreparedRestore`] for the next step, `execute`.
+//! Each step takes arguments and returns its findings. The result is a [`RestorePlan`] for the user, and a [`PreparedRestore`]
+//! for `execute`.
 
 mod bucket_check;
 mod bucket_prefix;
