@@ -3,7 +3,7 @@
 //! The arguments are libFuzzer's. `EYRIE_FUZZ_TARGET` names the target; without it, all are listed. Its valid inputs
 //! are written to the folder `EYRIE_FUZZ_CORPUS`.
 #![no_main]
-#![allow(unsafe_code, missing_docs, reason = "libFuzzer's interface is one of C")]
+#![allow(unsafe_code, reason = "libFuzzer's interface is one of C")]
 
 mod allocation;
 

@@ -14,7 +14,7 @@
 //! them: so a kill also tears. Reads see what is held back. It stands below `pwrite64`, `pread64`, `fsync`, `fdatasync`,
 //! `ftruncate64` and `clock_gettime`: what the program under test uses on its log, its tables and its clock.
 
-#![allow(unsafe_code, missing_docs, clippy::missing_safety_doc)]
+#![allow(unsafe_code, clippy::missing_safety_doc)]
 
 use std::collections::BTreeMap;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};

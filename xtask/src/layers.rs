@@ -55,6 +55,7 @@ const RESTORE_ORDER: &[&[&str]] = &[
 const AGENT_ORDER: &[&[&str]] = &[
     &["lib"],
     &["recovery"],
+    &["doctor"],
     &[
         "alarm_watch",
         "alarms",

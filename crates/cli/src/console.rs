@@ -13,7 +13,7 @@ use eyrie_object_storage::bucket::SecretSource;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use crate::backup::{OrExit, Output};
-use crate::{Exit, doctor, output};
+use crate::{Exit, output};
 
 /// Serve the web console for an archive and its source, without an agent
 ///
@@ -55,10 +55,10 @@ pub(crate) fn run(args: Vec<OsString>) -> Exit {
 /// Starts a console, which runs until the process ends.
 pub(crate) fn start(config: &Config, file: &Path, agent: Option<AgentHandle>) -> Result<Console> {
     let program = std::env::args_os().next().map_or("eyrie".into(), |name| name.to_string_lossy().into_owned());
-    let inspector = doctor::inspector(config.clone());
+    let inspector = eyrie_console::inspector(config.clone());
     let monitor = match &agent {
         Some(agent) => agent.monitor.clone(),
-        None => Monitor::without_agent(config, doctor::source_check(config.clone()))?,
+        None => Monitor::without_agent(config, eyrie_agent::doctor::source_check(config.clone()))?,
     };
     Console::start(Setup { config: config.clone(), config_file: file.to_owned(), program, agent, monitor, inspector })
 }

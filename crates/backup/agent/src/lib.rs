@@ -14,6 +14,7 @@
 //!
 //! ```text
 //! recovery           the tasks of `eyrie recover`
+//! doctor             diagnoses a cluster
 //! all other files    the agent
 //! drill              proves that the archive can be restored
 //! ```
@@ -28,6 +29,7 @@ mod clock;
 mod connections;
 mod control;
 mod descriptions;
+pub mod doctor;
 pub mod drill;
 mod error;
 mod flushes;

@@ -32,9 +32,7 @@ pub enum Event {
         lease: LeaseId,
     },
     /// A key was deleted.
-    Delete {
-        key: Bytes,
-    },
+    Delete { key: Bytes },
 }
 
 impl Event {

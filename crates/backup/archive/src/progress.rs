@@ -78,9 +78,7 @@ pub enum Event {
         of_files: u64,
     },
     /// A run started: the archive has everything up to this revision.
-    Begun {
-        revision: Revision,
-    },
+    Begun { revision: Revision },
     /// A run started or continued on another timeline: the archive has everything up to this revision, but not all of
     /// it is recoverable with its objects yet.
     Behind {
@@ -108,15 +106,11 @@ pub enum Event {
         message: String,
     },
     /// The source has a revision that is not archived yet.
-    Received {
-        revision: Revision,
-    },
+    Received { revision: Revision },
     /// The verdict on the present, from the catalog. Reported at the start of a run and after each new record.
     Protection(Box<eyrie_catalog::Protection>),
     /// Everything up to this revision is recoverable, objects included.
-    Recoverable {
-        revision: Revision,
-    },
+    Recoverable { revision: Revision },
 }
 
 /// Progress of the mirror.

@@ -416,7 +416,9 @@ impl Catalog {
             return Err(lost(&cause, before, after));
         };
         let lacks = if scope == Scope::MetadataOnly { None } else { self.lack(line, oldest) };
-        if let Some(lack) = lacks.clone() && scope == Scope::Everything {
+        if let Some(lack) = lacks.clone()
+            && scope == Scope::Everything
+        {
             let whole = self.whole_spans(line);
             let before = whole.iter().rev().map(|(_, to)| *to).find(|to| to.revision < oldest);
             let after = whole.iter().map(|(from, _)| *from).find(|from| from.revision > oldest);

@@ -40,9 +40,7 @@ pub enum Step {
         object: Entry,
     },
     /// Write the data directory of a member.
-    WriteMember {
-        name: String,
-    },
+    WriteMember { name: String },
     /// Compare counts, hashes and sizes with the recorded values.
     Verify,
 }

@@ -349,7 +349,9 @@ impl Catalog {
         let pieces = line.tail.values().map(|piece| (piece.segment.first, piece.segment.last, &piece.segment.stored));
         let fulls = line.fulls.values().map(|full| (full.taken.revision, full.taken.revision, &full.taken.stored));
         for (first, last, stored) in pieces.chain(fulls) {
-            if let Some(what) = self.damaged.get(&stored.path) && meets(first, Some(last)) {
+            if let Some(what) = self.damaged.get(&stored.path)
+                && meets(first, Some(last))
+            {
                 return Cause::Damaged { path: stored.path.clone(), what: what.clone() };
             }
         }

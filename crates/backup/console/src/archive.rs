@@ -50,8 +50,10 @@ impl FollowedArchive {
     pub(crate) async fn fill_in_names(&self, config: &Config, response: &mut serde_json::Value) {
         let known = self.last_known();
         let is_wanted = config.console.identity.is_some() && CollectionNames::are_wanted_in(&response.to_string());
-        if !is_wanted { return; }
-let Some(catalog) = known.catalog() else { return };
+        if !is_wanted {
+            return;
+        }
+        let Some(catalog) = known.catalog() else { return };
 
         let mut cached = self.names.lock().await;
         if cached.as_ref().is_none_or(|(at, _)| at.elapsed() > NAMES_VALID_FOR) {

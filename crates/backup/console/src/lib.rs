@@ -22,6 +22,7 @@ mod assets;
 mod cluster;
 mod commands;
 mod events;
+mod inspector;
 mod limits;
 mod moment;
 mod protection;
@@ -31,4 +32,5 @@ mod trends;
 
 pub use self::access::TOKEN_FILE;
 pub use self::cluster::{ClusterView, Finding, Histogram, Inspector, MemberView};
+pub use self::inspector::inspector;
 pub use self::server::{Console, Setup};

@@ -12,7 +12,7 @@ use crate::backup::take::stop;
 use crate::backup::{OrExit, Output, refused};
 use crate::progress::log::Level;
 use crate::progress::{self, Progress, log};
-use crate::{Exit, console, doctor, memory, notify, output};
+use crate::{Exit, console, memory, notify, output};
 
 /// Stopped on request.
 const DONE: i32 = 0;
@@ -73,7 +73,7 @@ pub(crate) fn run(args: Vec<OsString>) -> Exit {
     let stop = stop.map_err(|error| refused(&format!("cannot install signal handlers: {error}")))?;
     let Arguments { standby, take_over, accept_damage, output, .. } = arguments;
     let options = StartOptions { standby, take_over, accept_damage };
-    let starting = Agent::start(config.clone(), &file, options, doctor::source_check(config.clone()));
+    let starting = Agent::start(config.clone(), &file, options, eyrie_agent::doctor::source_check(config.clone()));
     let agent = runtime.block_on(starting).or_refuse(Output::Text)?;
     match config.console.enabled.then(|| console::start(&config, &file, Some(agent.handle()))) {
         Some(Ok(started)) => log::print(Level::Info, &console::announcement(&started)),

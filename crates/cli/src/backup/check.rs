@@ -186,7 +186,9 @@ fn fill_in_names(page: &str, verdict: &Protection, names: &CollectionNames) -> S
 async fn read_names(config: &Config, catalog: &Catalog, text: &str) -> Option<CollectionNames> {
     let key = config.console.identity.as_ref().or(config.agent.drill_identity.as_ref());
     let key = key?;
-if !CollectionNames::are_wanted_in(text) { return None; }
+    if !CollectionNames::are_wanted_in(text) {
+        return None;
+    }
     let archive = Archive::open(config, &Identities::load([key]).ok()?).ok()?;
     Some(CollectionNames::read(config, &archive, catalog).await)
 }

@@ -280,7 +280,9 @@ impl Settings {
     /// The archive and the replicas of the configuration file, except the one in use.
     pub(super) fn other_copies(&self, in_use: &BucketConfig) -> Result<Vec<BucketConfig>> {
         let Some(path) = self.config_file() else { return Ok(Vec::new()) };
-if self.archive.is_some() || self.as_of.is_some() { return Ok(Vec::new()); }
+        if self.archive.is_some() || self.as_of.is_some() {
+            return Ok(Vec::new());
+        }
         let config = crate::config::read(path)?;
         let all = std::iter::once(config.archive).chain(config.replicas.into_iter().map(|replica| replica.archive));
         Ok(all.filter(|bucket| bucket != in_use).collect())

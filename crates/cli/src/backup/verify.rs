@@ -118,7 +118,9 @@ impl Verify {
             job.record(report).await
         };
         // results that stay would count again in the next run, also if no shard has run
-        if let Some(count) = self.finish_shards && (recorded.is_ok() || self.no_record || is_kept_unchanged) {
+        if let Some(count) = self.finish_shards
+            && (recorded.is_ok() || self.no_record || is_kept_unchanged)
+        {
             shards::remove_results(archive, count).await;
         }
 

@@ -121,7 +121,7 @@ impl Settings {
             let _running = running;
             // after a restart in a new container, the last writer looks active for a minute
             let options = StartOptions { standby: true, ..Default::default() };
-            let check = crate::doctor::source_check(config.clone());
+            let check = eyrie_agent::doctor::source_check(config.clone());
             let agent = match runtime.block_on(Agent::start(config.clone(), &file, options, check)) {
                 Ok(agent) => agent,
                 Err(error) => return drop(started.send(Err(error))),

@@ -10,7 +10,9 @@ const UPDATE_EVERY: Duration = Duration::from_millis(250);
 /// Runs `work`. On a terminal, shows the bytes that this process writes meanwhile, of about `expected`.
 pub(super) fn while_writing<T>(expected: u64, work: impl FnOnce() -> T) -> T {
     let Some(before) = written() else { return work() };
-if !std::io::stderr().is_terminal() { return work(); }
+    if !std::io::stderr().is_terminal() {
+        return work();
+    }
     std::thread::scope(|scope| {
         let (_running, ended) = sync_channel::<()>(0);
         scope.spawn(move || {

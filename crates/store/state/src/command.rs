@@ -211,9 +211,7 @@ pub enum Command {
         ttl_secs: i64,
     },
     /// Revoke a lease, on request or after expiry, and delete its keys.
-    LeaseRevoke {
-        id: LeaseId,
-    },
+    LeaseRevoke { id: LeaseId },
     /// Store the remaining TTL of leases, so that a new leader does not restart them in full.
     LeaseCheckpoint {
         /// Lease ids and remaining seconds.
@@ -234,11 +232,7 @@ pub enum Command {
         kind: AlarmKind,
     },
     /// Publish a member's name and client URLs.
-    MemberPublish {
-        id: MemberId,
-        name: String,
-        client_urls: Vec<String>,
-    },
+    MemberPublish { id: MemberId, name: String, client_urls: Vec<String> },
     /// Change a member's peer URLs.
     MemberUpdate {
         id: MemberId,
@@ -248,13 +242,9 @@ pub enum Command {
     /// Add a member as a learner or a voter. Carried by a Raft configuration change.
     MemberAdd(Member),
     /// Remove a member permanently.
-    MemberRemove {
-        id: MemberId,
-    },
+    MemberRemove { id: MemberId },
     /// Promote a learner to a voter.
-    MemberPromote {
-        id: MemberId,
-    },
+    MemberPromote { id: MemberId },
     /// Set the cluster version, such as `3.5.0`: the highest version that all members support.
     ClusterVersion(String),
     /// Change users or roles, or enable or disable authentication.

@@ -86,7 +86,9 @@ impl AlarmContext<'_> {
             Finding::WritesUnconfirmed(check) => {
                 let mut alarm = plain(classify_check(check), &advise_on_rows(finding)?);
                 // each loss of the queue gets its own notification
-                if let Some(point) = &check.point && !check.is_of_restore() {
+                if let Some(point) = &check.point
+                    && !check.is_of_restore()
+                {
                     alarm.subject = point.at.clone().into();
                 }
                 Some(Alarm { is_expected: finding.is_waiting(), ..alarm })

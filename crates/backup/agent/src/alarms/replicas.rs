@@ -148,7 +148,9 @@ impl ReplicaFacts {
 
     pub(super) fn job_failed(&self, facts: &Facts) -> Option<Alarm> {
         let (job, why) = self.failed_jobs.first_key_value()?;
-if !facts.keeps_replicas() { return None; }
+        if !facts.keeps_replicas() {
+            return None;
+        }
         let sentence = format!("The job {} failed on the replica {}, and will be retried.", job.name(), self.name);
         let alarm = Alarm::new(AlarmKind::ReplicaJobFailed, sentence, format!("Cause: {why}"));
         Some(Alarm { subject: self.name.clone().into(), ..alarm })

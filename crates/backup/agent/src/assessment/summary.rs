@@ -172,7 +172,9 @@ impl ShownWarning {
     /// The warning about copies that would all be lost with Milvus, unless the user has accepted that.
     pub fn of_shared_place(place: Option<SharedPlace>, catalog: &Catalog) -> Option<Self> {
         let place = place?;
-if catalog.accepts_shared_place() || catalog.replica().is_some() { return None; }
+        if catalog.accepts_shared_place() || catalog.replica().is_some() {
+            return None;
+        }
         let next = format!(
             "add a replica on another server (docs/replicas.md). To accept this risk, run {}",
             quote(command!("acknowledge --shared-place"))

@@ -235,8 +235,10 @@ impl Drill<'_> {
 
     /// A restore that passes its test does not show that the backup is OK: it may have stopped short of lost data.
     fn add_open_findings(&self, damage: &[Damage], report: &mut DrillReport) {
-        if !report.has_passed { return; }
-let Some(drilled) = report.record() else { return };
+        if !report.has_passed {
+            return;
+        }
+        let Some(drilled) = report.record() else { return };
         let catalog = self.catalog.clone().with_drill(&drilled);
         let start = catalog.checkpoint().map_or(Seq::FIRST, |link| link.seq);
         let damage: Vec<Damage> = damage.iter().filter(|one| one.is_read_from(start)).cloned().collect();
@@ -247,9 +249,11 @@ let Some(drilled) = report.record() else { return };
             is_backup_running: is_backup_running(&catalog),
             is_replica: catalog.replica().is_some(),
         };
-        if self.request.is_of_newest { for finding in assessment.findings_for(Judge::Backup) {
-            report.wrong.push(format!("{}. Next: {}", describe(finding), advisor.advise(finding)));
-        } }
+        if self.request.is_of_newest {
+            for finding in assessment.findings_for(Judge::Backup) {
+                report.wrong.push(format!("{}. Next: {}", describe(finding), advisor.advise(finding)));
+            }
+        }
         report.ok = report.wrong.is_empty();
     }
 

@@ -125,7 +125,9 @@ impl Drill<'_> {
     fn note_damage(&self, entry: &Entry, what: String, report: &mut DrillReport) {
         let (Some(full), Some(revision)) = (report.full, report.revision) else { return };
         let Some((line, _)) = self.catalog.full(full) else { return };
-if report.damaged.len() >= DAMAGED_NAMED_MAX { return; }
+        if report.damaged.len() >= DAMAGED_NAMED_MAX {
+            return;
+        }
 
         let mut uses = entry.uses.clone();
         if !uses.iter().any(|one| one.meets(line.id, revision, revision)) {

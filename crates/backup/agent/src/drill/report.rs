@@ -218,7 +218,9 @@ impl fmt::Display for DrillReport {
             writeln!(f, "  Checked: {}.", self.checked())?;
         }
         self.comparison.iter().try_for_each(|comparison| write!(f, "{comparison}"))?;
-        if self.ok && let Some(unresolved) = self.find_unresolved() {
+        if self.ok
+            && let Some(unresolved) = self.find_unresolved()
+        {
             writeln!(f, "  `check` still fails: {unresolved}")?;
         }
         if let Some(milvus) = self.milvus.as_ref().filter(|milvus| milvus.answered_ms.is_some()) {

@@ -114,7 +114,9 @@ impl Worker {
 
         if point.at.is_none() || point.is_rehearsal {
             self.examine_bucket(&mut live).await;
-            if let Some(queue) = self.point(point)?.queue() && !point.is_rehearsal {
+            if let Some(queue) = self.point(point)?.queue()
+                && !point.is_rehearsal
+            {
                 match store.has_queue(&self.config, &queue).await {
                     Ok(has_queue) => live.lacks_queue = !has_queue,
                     Err(error) if error.kind == ErrorKind::SourceUnusable => live.queue_damage = Some(error.cause),

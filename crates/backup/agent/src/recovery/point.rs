@@ -175,7 +175,9 @@ impl RecoveredPoint<'_> {
     #[boxed(?Send)]
     pub(super) async fn finds_queue_to_keep(&self) -> bool {
         let Some(queue) = self.queue() else { return false };
-if self.can_replace_queue() || self.choice.is_beside { return false; }
+        if self.can_replace_queue() || self.choice.is_beside {
+            return false;
+        }
         let planned = async {
             let scratch = self.scratch()?;
             let mut request = self.request(&scratch, BucketUse::Ignore, QueueTarget::Configured(queue))?;
@@ -410,8 +412,10 @@ if self.can_replace_queue() || self.choice.is_beside { return false; }
 
     /// Returns the folders that this attempt and earlier ones have moved.
     async fn move_queue_aside(&self, label: &str) -> Result<Vec<PathBuf>> {
-        if self.choice.keeps_queue { return Ok(Vec::new()); }
-let Some(config) = self.queue() else { return Ok(Vec::new()) };
+        if self.choice.keeps_queue {
+            return Ok(Vec::new());
+        }
+        let Some(config) = self.queue() else { return Ok(Vec::new()) };
         let Some(path) = config.folder() else { return Ok(Vec::new()) };
         let folders = [path.parent().unwrap_or(Path::new("/")), path];
         let queue = Queue::new(&config, None)?;

@@ -79,7 +79,9 @@ impl Topics<'_> {
         names.retain(|name| self.is_own(name));
         // a restore ends at the last time tick
         let unfinished = self.archived.filter(|log| self.is_newest && log.newest_ms > log.complete_ms);
-        if let Some(log) = unfinished && !names.is_empty() {
+        if let Some(log) = unfinished
+            && !names.is_empty()
+        {
             return Ok(Err(format!(
                 "the queue contains writes after {} that the archive cannot restore",
                 log.complete_ms

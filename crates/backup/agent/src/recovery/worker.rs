@@ -180,11 +180,13 @@ impl Worker {
         let mut collections = match point.zip(plan.as_ref()) {
             Some((point, plan)) => {
                 let mut collections = Expected::of_plan(plan);
-                if point.is_partial { for loss in &plan.not_restored {
-                    let Loss::Objects(incomplete) = loss else { continue };
-                    collections.retain(|collection| collection.name.to_string() != incomplete.name);
-                    verified.failed.push(incomplete.to_string());
-                } }
+                if point.is_partial {
+                    for loss in &plan.not_restored {
+                        let Loss::Objects(incomplete) = loss else { continue };
+                        collections.retain(|collection| collection.name.to_string() != incomplete.name);
+                        verified.failed.push(incomplete.to_string());
+                    }
+                }
                 collections
             }
             None => LiveStore::read(&self.config, &self.order.root).await?.collections(),

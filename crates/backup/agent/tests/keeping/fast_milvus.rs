@@ -374,7 +374,9 @@ impl Milvus {
         let new = self.begin(FLUSHED, chance);
         let texts = old.iter().filter_map(|segment| self.state.segments[segment].folder.as_ref());
         let texts: BTreeSet<u64> = texts.flat_map(|folder| folder.texts.clone()).collect();
-        if let Some(folder) = self.held(new).folder.as_mut() && chance.below(2) == 0 {
+        if let Some(folder) = self.held(new).folder.as_mut()
+            && chance.below(2) == 0
+        {
             folder.texts = texts;
         }
         self.write(new, 1 + chance.below(2), chance).await;
@@ -415,7 +417,9 @@ impl Milvus {
 
     async fn take_or_drop_snapshot(&mut self, chance: &mut Chance) {
         let known: Vec<u64> = self.state.snapshots.keys().copied().collect();
-        if let Some(id) = chance.pick(&known) && (known.len() > 1 || chance.below(2) == 0) {
+        if let Some(id) = chance.pick(&known)
+            && (known.len() > 1 || chance.below(2) == 0)
+        {
             let segments = self.state.snapshots.remove(&id).unwrap();
             // the key is deleted first
             self.change(vec![Event::Delete { key: format!("by-dev/meta/datacoord-meta/snapshot/1/{id}").into() }]);

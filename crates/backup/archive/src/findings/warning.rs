@@ -1,6 +1,5 @@
 //! What the user must know before using the result of a restore.
 
-
 use eyrie_catalog::catalog::Outage;
 use eyrie_catalog::record::{SegmentFault, WriteCheck};
 use eyrie_catalog::rows::RowGap;

@@ -81,7 +81,8 @@ fn estimate(name: &str, config: &Config, catalog: &Catalog) -> Option<Traffic> {
         MILVUS => {
             // an idle channel of Woodpecker is read once a second
             let queue = config.milvus.as_ref().and_then(|milvus| milvus.queue.as_ref());
-            let log = if matches!(queue, Some(QueueConfig::Woodpecker)) { catalog.current().rows.open_log() } else { None };
+            let log =
+                if matches!(queue, Some(QueueConfig::Woodpecker)) { catalog.current().rows.open_log() } else { None };
             let reads = log.map_or(0, |log| log.mark.channels.len() as u64 * MONTH_SECS);
             Traffic { reads, received_bytes: added.added_bytes, ..Traffic::default() }
         }

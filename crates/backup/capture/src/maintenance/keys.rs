@@ -132,7 +132,9 @@ pub(crate) async fn check_recipients(
 pub(crate) fn check_not_in_use(catalog: &Catalog, changed: &KeysChanged) -> Result<()> {
     let exposure = catalog.key_state().with(&changed.keys).find_exposure(catalog.sealed_to());
     let Some(exposure) = exposure else { return Ok(()) };
-if is_guest(catalog.writer()) { return Ok(()); }
+    if is_guest(catalog.writer()) {
+        return Ok(());
+    }
     let cause = format!("the running backup still encrypts for {}, so no key was removed", exposure.recipient);
     Err(Error::new(ErrorKind::RecordRejected, cause).advise(
         "remove the key from `recipients` of the running backup, restart that backup, and run this command again",

@@ -70,7 +70,9 @@ impl Mirror {
         }
 
         let report = self.tracker.doubt().zip(self.tracker.unexplained_totals());
-        if !self.full_listings.is_reported && let Some((doubt, (count, len))) = &report {
+        if !self.full_listings.is_reported
+            && let Some((doubt, (count, len))) = &report
+        {
             let delay = duration(u64::try_from((pause + took).as_millis()).unwrap_or(u64::MAX));
             let message = format!(
                 "this version of eyrie knows Milvus {}, but does not recognize the following: {}. The backup is still \

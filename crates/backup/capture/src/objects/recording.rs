@@ -73,7 +73,9 @@ impl Mirror {
     /// Says once that the tables of objects can't leave memory.
     fn note_trouble_of_tables(&mut self) {
         let trouble = eyrie_paged::trouble();
-        if !self.has_table_trouble && let Some(cause) = &trouble {
+        if !self.has_table_trouble
+            && let Some(cause) = &trouble
+        {
             let effect = "The backup continues, but needs about 1 kB of memory for each object";
             self.messages.push((
                 "objects",

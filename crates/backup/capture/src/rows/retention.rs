@@ -45,7 +45,8 @@ impl QueueRetention {
             return Ok(Some(Self { queue: settings, retention }));
         };
         let channels = list_used_channels(&positions, settings.kind());
-        if let Some(other) = settings.without_namespace() && positions.is_streaming()
+        if let Some(other) = settings.without_namespace()
+            && positions.is_streaming()
             && queue.is_empty(&channels).await?
             && Queue::new(&other, None)?.is_empty(&channels).await.is_ok_and(|is_empty| !is_empty)
         {

@@ -235,7 +235,9 @@ impl<'a> Run<'a> {
             let modified_since = tracker.has_any_in_use().then_some(last_complete);
             let mut tracker = begun(tracker, revision, History::AfterGap).await?;
             resume_unchanged_absences(&mut tracker, &full)?;
-            if let Some(complete) = self.writer.catalog().current().mirrored_to && tracker.has_assumed_uses() {
+            if let Some(complete) = self.writer.catalog().current().mirrored_to
+                && tracker.has_assumed_uses()
+            {
                 let anew = referenced_after(&full.downloaded, tracker.references(), |_| Some(complete))?;
                 tracker.doubt_assumed_uses(complete, |path| anew.contains(path));
             }
@@ -360,8 +362,10 @@ impl<'a> Run<'a> {
         let backup = self.backup;
         let catalog = self.writer.catalog();
         let files = shards::pending_receipts(backup.bucket(), catalog).await?;
-        if files.is_empty() { return Ok(()); }
-let Some(mirror) = self.mirror.as_mut() else { return Ok(()) };
+        if files.is_empty() {
+            return Ok(());
+        }
+        let Some(mirror) = self.mirror.as_mut() else { return Ok(()) };
 
         let effect = "the copies of the shards are not adopted, and this backup copies all objects itself";
         if !catalog.is_format_2() {

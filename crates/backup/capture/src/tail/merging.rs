@@ -209,7 +209,9 @@ impl Run<'_> {
         if rebuilt.is_incomplete() {
             self.merges.incomplete_since.get_or_insert_with(Instant::now);
         }
-        if let Some(mirror) = &mut self.mirror && rebuilt.description().is_some() {
+        if let Some(mirror) = &mut self.mirror
+            && rebuilt.description().is_some()
+        {
             mirror.tracker().release_assumed_uses();
         }
         rebuilt.record(&mut self.writer, &self.backup.reporter).await?;

@@ -260,7 +260,9 @@ impl Run<'_> {
         {
             self.rebuild_index();
         }
-        if self.is_source_known && let Some(mirror) = &mut self.mirror {
+        if self.is_source_known
+            && let Some(mirror) = &mut self.mirror
+        {
             mirror.pump();
             if mirror.is_due() {
                 let census = &self.collections.census;

@@ -57,8 +57,10 @@ fn find_recorded_damage(catalog: &Catalog, protection: &Protection) -> Option<Da
 
 /// Only a drill shows that the user has a key which the catalog cannot name.
 fn find_unknown_key(catalog: &Catalog, point: &Verdict) -> Option<Finding> {
-    if !point.keys.has_unknown_recipients { return None; }
-let unknown_since = catalog.find_unknown_key()?;
+    if !point.keys.has_unknown_recipients {
+        return None;
+    }
+    let unknown_since = catalog.find_unknown_key()?;
     let mut drills = catalog.drills().iter().filter(|drill| drill.seq > unknown_since);
     (!drills.any(|drill| drill.what.ok && drill.what.is_of_newest())).then_some(Finding::KeyUnknown)
 }
@@ -71,8 +73,10 @@ fn find_queue_gap(catalog: &Catalog) -> Option<Finding> {
         // an upgrade of Milvus has lost nothing once the next log has begun
         let is_upgraded = log.is_upgraded && continued_ms.is_some();
         let is_explained = is_upgraded || log.has_ended_by_damage() || catalog.is_gap_acknowledged(log);
-        if is_explained { return None; }
-let cause = log.lost.clone()?;
+        if is_explained {
+            return None;
+        }
+        let cause = log.lost.clone()?;
         Some(Finding::QueueGap { after_ms: log.mark.until_ms.min(log.mark.complete_ms), continued_ms, cause })
     })
 }

@@ -169,9 +169,7 @@ pub enum Subject {
     /// The newest point in time, whichever that is.
     NewestPoint,
     /// An earlier point in time.
-    Point {
-        revision: Revision,
-    },
+    Point { revision: Revision },
     Replica {
         /// The replica's name in the configuration.
         name: String,

@@ -103,7 +103,9 @@ fn judge_newest_point(protection: &Protection, limits: &Limits) -> Vec<Finding> 
 
 fn judge_source(protection: &Protection, limits: &Limits) -> Vec<Finding> {
     let mut findings = Vec::new();
-    if !limits.accepts_loss && let Some(loss) = protection.loss.clone() {
+    if !limits.accepts_loss
+        && let Some(loss) = protection.loss.clone()
+    {
         let has_no_point = matches!(protection.default_restore, DefaultRestore::BeforeLoss { is_complete: false, .. });
         findings.push(Finding::SourceLost { loss, has_no_point });
     }

@@ -94,10 +94,7 @@ pub enum Fault {
     NamedTwice(StoredPath),
     /// A merged segment does not cover existing segments exactly.
     #[error("the merged segment {first} to {last} does not exactly cover existing segments")]
-    NotACover {
-        first: Revision,
-        last: Revision,
-    },
+    NotACover { first: Revision, last: Revision },
     /// A referenced record does not exist or has another type.
     #[error("the record references record {0}, which does not exist or has a different type")]
     Unknown(Seq),

@@ -215,8 +215,10 @@ impl Builder<'_> {
     }
 
     fn add_hole(&mut self, line: &mut Timeline) {
-        if !line.source.objects { return; }
-let Some(to) = line.newest_revision() else { return };
+        if !line.source.objects {
+            return;
+        }
+        let Some(to) = line.newest_revision() else { return };
         let found = HoleFound::unnamed(Revision(1), Some(to), HoleCause::NotCopied, UNKNOWN_OBJECTS);
         line.holes.insert(self.next_seq(), Hole { found, at_ms: self.now });
     }
@@ -258,6 +260,8 @@ fn select_segments<'a>(found: impl Iterator<Item = &'a FoundSegment>) -> Vec<&'a
 /// source, but does not record it.
 fn contradicts(full: &FullTaken, segments: &[&FoundSegment]) -> bool {
     let Some(end) = full.end else { return false };
-if full.compact_revision >= full.revision { return false; }
+    if full.compact_revision >= full.revision {
+        return false;
+    }
     segments.iter().flat_map(|found| &found.ends).any(|(revision, hash)| *revision == full.revision && *hash != end)
 }

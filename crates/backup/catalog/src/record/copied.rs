@@ -107,11 +107,7 @@ pub enum CopiedItem {
         holes: Vec<Seq>,
     },
     /// New gaps, and new or changed outages.
-    Interruptions {
-        timeline: TimelineId,
-        gaps: Vec<Gap>,
-        outages: Vec<Outage>,
-    },
+    Interruptions { timeline: TimelineId, gaps: Vec<Gap>, outages: Vec<Outage> },
     /// The recipients of the files before this item.
     Keys(KeyPeriod),
     /// Key rings and removed keys of the origin.

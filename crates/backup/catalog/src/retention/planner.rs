@@ -77,8 +77,10 @@ impl RetentionPlanner<'_> {
 
     /// The newest verified full snapshot with at least ten times the keys of the newest full snapshot, if any.
     fn before_loss<'a>(&self, all: &[(&Timeline, &Full)], mut good: impl Iterator<Item = &'a Full>) -> Option<Seq> {
-        if !self.policy.keep_before_loss { return None; }
-let (_, newest) = all.last()?;
+        if !self.policy.keep_before_loss {
+            return None;
+        }
+        let (_, newest) = all.last()?;
         let loss = newest.taken.keys.saturating_mul(LOSS_KEYS_FACTOR).max(LOSS_KEYS_MIN);
         good.find(|full| full.taken.keys >= loss).map(|full| full.seq)
     }
@@ -121,9 +123,11 @@ let (_, newest) = all.last()?;
         let verified = self.catalog.last_verified().map(|(_, full)| full.seq);
         for (owner, full) in self.catalog.protected() {
             let why = if Some(full.seq) == verified { KeepReason::LastVerified } else { KeepReason::Newest };
-            if owner.id == line.id { for piece in owner.chain(full) {
-                wanted.entry(piece.segment.first).or_insert(why);
-            } }
+            if owner.id == line.id {
+                for piece in owner.chain(full) {
+                    wanted.entry(piece.segment.first).or_insert(why);
+                }
+            }
         }
         for piece in line.tail.values() {
             let why = match verified {

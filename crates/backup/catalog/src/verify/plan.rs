@@ -281,14 +281,16 @@ fn add_damage(result: &mut Verified, others: &mut Others, file: &DamagedFile) {
     if others.len() < DAMAGED_NAMED_MAX {
         others.entry(file.path.clone()).or_insert_with(|| file.clone());
     }
-    if !others.contains_key(&file.path) { for one in &file.uses {
-        match result.unnamed.binary_search_by_key(&one.timeline, |all| all.timeline) {
-            Ok(at) => {
-                let all = &mut result.unnamed[at];
-                all.from = all.from.min(one.from);
-                all.to = all.to.zip(one.to).map(|(a, b)| a.max(b));
+    if !others.contains_key(&file.path) {
+        for one in &file.uses {
+            match result.unnamed.binary_search_by_key(&one.timeline, |all| all.timeline) {
+                Ok(at) => {
+                    let all = &mut result.unnamed[at];
+                    all.from = all.from.min(one.from);
+                    all.to = all.to.zip(one.to).map(|(a, b)| a.max(b));
+                }
+                Err(at) => result.unnamed.insert(at, *one),
             }
-            Err(at) => result.unnamed.insert(at, *one),
         }
-    } }
+    }
 }

@@ -359,7 +359,9 @@ fn what_must_stay_stays(before: &Catalog, after: &Catalog, policy: &Policy, now:
         catalog.timelines().rev().find_map(|line| Some((line.id, catalog.newest_restorable(line)?)))
     };
     assert_eq!(restorable(before), restorable(after), "the newest restorable point");
-    if policy.keep_before_loss && let Some(loss) = before.source_loss() {
+    if policy.keep_before_loss
+        && let Some(loss) = before.source_loss()
+    {
         assert!(recoverable(after, loss.timeline, loss.revision), "{loss}");
     }
     for line in before.timelines() {

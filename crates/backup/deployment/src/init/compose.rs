@@ -153,7 +153,9 @@ impl Site for ComposeSite {
 
     fn run_temporary(&self, args: &[&str], stdin: &[u8]) -> Result<Output> {
         // an installed archive that is missing may be a disk that is not mounted
-        if let Some(archive) = &self.archive_folder && !self.beside(AGENT_FILE).exists() {
+        if let Some(archive) = &self.archive_folder
+            && !self.beside(AGENT_FILE).exists()
+        {
             folder::create(archive)?;
         }
         let file = self.beside(CHECK_FILE);

@@ -87,13 +87,15 @@ impl Edits {
     fn merge(&mut self, section: &str, written: &Value, edited: &Value, fresh: &mut Value) {
         let (Value::Mapping(edited), Value::Mapping(fresh)) = (edited, fresh) else { return };
         // whole sections come back
-        if !section.is_empty() { for (key, before) in written.as_mapping().into_iter().flatten() {
-            let name = join(section, key);
-            if !edited.contains_key(key) && fresh.get(key) == Some(before) && !ASKED_FOR.contains(&name.as_str()) {
-                fresh.shift_remove(key);
-                self.kept.push(name);
+        if !section.is_empty() {
+            for (key, before) in written.as_mapping().into_iter().flatten() {
+                let name = join(section, key);
+                if !edited.contains_key(key) && fresh.get(key) == Some(before) && !ASKED_FOR.contains(&name.as_str()) {
+                    fresh.shift_remove(key);
+                    self.kept.push(name);
+                }
             }
-        } }
+        }
 
         for (key, value) in edited {
             let name = join(section, key);

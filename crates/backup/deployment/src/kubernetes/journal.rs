@@ -124,8 +124,10 @@ impl StoredJournal {
     /// Takes the stored version if it is a heartbeat of this command whose response was lost, and returns whether it is.
     /// The journal of a command that has taken over differs at least in its number of runs.
     fn adopt_heartbeat(&mut self, maps: &impl ConfigMaps) -> Result<bool> {
-        if self.unconfirmed_secs.is_empty() { return Ok(false); }
-let Some(own) = self.journal() else { return Ok(false) };
+        if self.unconfirmed_secs.is_empty() {
+            return Ok(false);
+        }
+        let Some(own) = self.journal() else { return Ok(false) };
         let found = Self::read(maps, &self.release)?;
         let is_own = found.journal().is_some_and(|journal| {
             let continued_secs = journal.continued_secs;

@@ -163,15 +163,17 @@ impl Workload {
             .iter()
             .map(|(name, value)| (name.as_str(), json!({"name": name, "value": value.replace('$', "$$")})))
             .collect();
-        if !wanted.is_empty() { for source in items(&self.container()["envFrom"]).iter() {
-            for key in read_entries(objects, "secret", &source["secretRef"], "name")?.into_keys() {
-                let name = text(&source["prefix"]).to_owned() + &key;
-                if let Some(entry) = entries.get_mut(name.as_str()) {
-                    let reference = json!({"name": source["secretRef"]["name"], "key": key});
-                    *entry = json!({"name": name, "valueFrom": {"secretKeyRef": reference}});
+        if !wanted.is_empty() {
+            for source in items(&self.container()["envFrom"]).iter() {
+                for key in read_entries(objects, "secret", &source["secretRef"], "name")?.into_keys() {
+                    let name = text(&source["prefix"]).to_owned() + &key;
+                    if let Some(entry) = entries.get_mut(name.as_str()) {
+                        let reference = json!({"name": source["secretRef"]["name"], "key": key});
+                        *entry = json!({"name": name, "valueFrom": {"secretKeyRef": reference}});
+                    }
                 }
             }
-        } }
+        }
         for variable in items(&self.container()["env"]) {
             let name = text(&variable["name"]);
             if let (Some(entry), Some(value)) = (entries.get_mut(name), wanted.get(name)) {

@@ -53,15 +53,9 @@ pub enum Task {
     /// Replies with the name of the agent that is writing to the archive, or with null once none can be.
     WatchArchive,
     /// Holds a point in time against retention, beyond the end of the worker.
-    Hold {
-        timeline: u32,
-        revision: i64,
-    },
+    Hold { timeline: u32, revision: i64 },
     /// Ends the hold of a point in time.
-    Release {
-        timeline: u32,
-        revision: i64,
-    },
+    Release { timeline: u32, revision: i64 },
     /// Writes and deletes an object in Milvus's bucket, which is created if it is missing.
     ProbeBucket,
     /// Makes Milvus flush, and waits until the archive has its rows. Replies with null, or with why it does not.

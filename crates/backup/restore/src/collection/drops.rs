@@ -74,8 +74,10 @@ impl Reader<'_> {
     pub(super) async fn is_deletion(&self, drop: &FoundDrop) -> Result<bool> {
         let Self { archive, catalog, .. } = self;
         let line = catalog.required_timeline(drop.timeline)?;
-        if drop.is_partition { return Ok(false); }
-let Some(piece) = line.chain_after(drop.revision.before()).next() else { return Ok(false) };
+        if drop.is_partition {
+            return Ok(false);
+        }
+        let Some(piece) = line.chain_after(drop.revision.before()).next() else { return Ok(false) };
         let segment = archive.hold_as_read().await.read_segment(&piece.segment).await?;
 
         let suffix = format!("/{}", drop.id);
@@ -87,7 +89,8 @@ let Some(piece) = line.chain_after(drop.revision.before()).next() else { return 
     async fn search_timeline(&self, line: &Timeline, ignored: &[CollectionId]) -> Result<Drops> {
         let mut steps_back = 1;
         loop {
-            let start = if steps_back < line.fulls.len() { line.fulls.values().rev().nth(steps_back - 1) } else { None };
+            let start =
+                if steps_back < line.fulls.len() { line.fulls.values().rev().nth(steps_back - 1) } else { None };
             let query = HistoryQuery {
                 since: start.map(|full| PointInTime::Revision(full.taken.revision.next())),
                 timeline: Some(line.id),

@@ -40,7 +40,8 @@ impl Reader<'_> {
                 continue;
             };
             let present = instance.describe(id, &self.wanted)?.archived;
-            if let Some(schema) = &archived.backup.schema && is_load_wanted(&present.backup.load_state)
+            if let Some(schema) = &archived.backup.schema
+                && is_load_wanted(&present.backup.load_state)
             {
                 let arrays = schema.struct_array_fields.iter().map(|array| &array.name);
                 let names: Vec<&String> = schema.fields.iter().map(|field| &field.name).chain(arrays).collect();

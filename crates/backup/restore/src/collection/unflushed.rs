@@ -382,7 +382,9 @@ impl<'a> Conversion<'a> {
         };
 
         let time_ms = millis_of(message.time);
-        if let Some(end_ms) = self.cut.shared_end_ms && written.path.partition.0 <= 0 {
+        if let Some(end_ms) = self.cut.shared_end_ms
+            && written.path.partition.0 <= 0
+        {
             if time_ms > end_ms {
                 return Vec::new();
             }

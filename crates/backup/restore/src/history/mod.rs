@@ -125,8 +125,10 @@ impl History {
 
     /// The names of the collections at the last revision that was read, unless the selected collection is known.
     pub fn list_other_collections(&self) -> Vec<String> {
-        if !self.selected.is_empty() { return Vec::new(); }
-let Some(wanted) = &self.query.collection else { return Vec::new() };
+        if !self.selected.is_empty() {
+            return Vec::new();
+        }
+        let Some(wanted) = &self.query.collection else { return Vec::new() };
         let all = self.milvus.collections();
         let is_known = all
             .iter()

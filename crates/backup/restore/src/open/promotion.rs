@@ -35,7 +35,10 @@ impl Opened {
             checked.ok_or_else(|| Error::new(ErrorKind::Internal, "the objects to promote are not known yet"))?;
 
         let is_new = self.state.promoted_to.as_ref() != Some(&address);
-        if let Some(other) = &self.state.promoted_to && is_new && self.bucket.has_exports() {
+        if let Some(other) = &self.state.promoted_to
+            && is_new
+            && self.bucket.has_exports()
+        {
             let cause = format!("{} is being promoted to {other}", self.path().display());
             return Err(Error::new(ErrorKind::Request, cause).advise("pass that address to --promote"));
         }

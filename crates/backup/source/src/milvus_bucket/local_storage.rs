@@ -48,7 +48,9 @@ pub fn subfolder_by_settings(settings: &EffectiveSettings) -> Option<String> {
 /// The subfolder by the settings that the configuration names, if they can be read.
 pub fn configured_subfolder(section: &MilvusSection) -> Option<String> {
     let path = section.settings.as_deref()?;
-if !section.objects_at().is_folder() { return None; }
+    if !section.objects_at().is_folder() {
+        return None;
+    }
     subfolder_by_settings(&read_settings(path).ok()?.effective)
 }
 

@@ -37,7 +37,9 @@ pub(super) async fn run_checks(config: &Config, checks: Checks) -> Result<Findin
     let is_missing = read_archive(&archive, &mut findings).await?;
 
     findings.running = RunningMilvus(milvus).read_running_settings().await;
-    if checks.stops_at_other_names && let Some(running) = &findings.running {
+    if checks.stops_at_other_names
+        && let Some(running) = &findings.running
+    {
         findings.other_names = running.list_other_names(&findings.locations);
         if !findings.other_names.is_empty() {
             return Ok(findings);

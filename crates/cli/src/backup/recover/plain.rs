@@ -36,7 +36,9 @@ impl Recover {
             self.print_needed_programs(&archive, timeline).await;
         }
         let named = self.settings.archive_flags().find(|(flag, _)| *flag == "--archive");
-        if let Some((_, address)) = named && config.milvus.is_none() {
+        if let Some((_, address)) = named
+            && config.milvus.is_none()
+        {
             self.refuse_beside_project(&address)?;
         }
         let mut config = recovery::complete_config(config, &archive, timeline, &|title| self.ask_secret(title)).await?;
@@ -66,8 +68,10 @@ impl Recover {
     fn refuse_beside_project(&self, archive: &str) -> Result<()> {
         let runs_milvus =
             |file: &&str| std::fs::read_to_string(file).is_ok_and(|text| text.contains("milvusdb/milvus"));
-        if self.data_dir.is_some() { return Ok(()); }
-let Some(file) = COMPOSE_FILES.into_iter().find(runs_milvus) else { return Ok(()) };
+        if self.data_dir.is_some() {
+            return Ok(());
+        }
+        let Some(file) = COMPOSE_FILES.into_iter().find(runs_milvus) else { return Ok(()) };
 
         let cause = format!("{file} runs Milvus in containers, and these have no backup agent yet");
         Err(invalid(cause).advise(format!(

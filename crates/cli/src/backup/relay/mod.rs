@@ -72,7 +72,9 @@ pub(super) fn find_installation() -> Result<Option<Installation>> {
         return Ok(None);
     }
     let mut found = Installation::of_folder(Path::new("."))?;
-    if let Some(installation) = &found && Path::new(HOST_CONFIG).exists() {
+    if let Some(installation) = &found
+        && Path::new(HOST_CONFIG).exists()
+    {
         let cause =
             format!("this folder belongs to two Milvus installations: {installation}, and that of {HOST_CONFIG}");
         return Err(Error::new(ErrorKind::Unsupported, cause).advise(format!(

@@ -98,7 +98,9 @@ impl Budget {
         let pause = pause.max(fault.retry_after.unwrap_or_default());
         let spent = self.began.elapsed();
         let due = spent.saturating_add(pause);
-        if fault.is_throttled && let Some(throttling) = self.throttling {
+        if fault.is_throttled
+            && let Some(throttling) = self.throttling
+        {
             throttling.note(&fault, &self.config, pause.min(limits::THROTTLED_MAX));
             if throttling.is_outlasted(&self.config) && due <= limits::THROTTLED_MAX {
                 // the store works, so earlier failures do not count either

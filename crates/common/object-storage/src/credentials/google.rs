@@ -63,8 +63,10 @@ struct Tokens {
 impl Source<Credential> for Tokens {
     async fn load(&self) -> Result<Credential, StoreError> {
         let found = chain::find(&self.services, vec![self.choose()?], &LACK).await?;
-        if found.token.is_some() { return Ok(found); }
-let Some(account) = found.service_account.clone() else { return Ok(found) };
+        if found.token.is_some() {
+            return Ok(found);
+        }
+        let Some(account) = found.service_account.clone() else { return Ok(found) };
 
         // Given only the key, the library would ask for a new token before each request.
         let what = format!("the service account {}", account.client_email);

@@ -157,7 +157,9 @@ impl<R: BufRead> Payload<R> {
 
 impl<R: BufRead> Read for Payload<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        if let Some(number) = self.next && self.unread.is_empty() {
+        if let Some(number) = self.next
+            && self.unread.is_empty()
+        {
             let mut chunk = std::mem::take(&mut self.chunk);
             chunk.clear();
             self.append_chunk(&mut chunk, number)?;

@@ -188,7 +188,9 @@ impl Census {
         let instance = self.instances.get(prefix)?;
         let ids = (collection, segment);
         let binlog = find_repeated_binlog(value)?;
-if instance.repeated_binlogs.contains_key(&ids) { return None; }
+        if instance.repeated_binlogs.contains_key(&ids) {
+            return None;
+        }
         let is_appended = !is_new_key && !instance.importing_segments.contains(&ids);
         (is_appended || instance.open_segments.contains_key(&ids)).then_some(DoubledSegment {
             collection,
@@ -490,7 +492,9 @@ fn classify(key: &[u8]) -> Option<(&str, CensusKey<'_>)> {
     }
 
     let (folder, collection) = split_number(folder)?;
-if id != 0 { return None; }
+    if id != 0 {
+        return None;
+    }
     let prefix = folder.strip_suffix("/datacoord-meta/binlog")?;
     Some((prefix, CensusKey::FirstBinlogs(CollectionId(collection), SegmentId(parent))))
 }

@@ -92,7 +92,9 @@ impl Instance {
     fn is_owner_dropped(&self, object: &ObjectRef) -> bool {
         let Some(id) = object.collection else { return false };
         let Some(collection) = self.catalog.collections.get(&id) else { return true };
-if !self.has_collection(id) { return true; }
+        if !self.has_collection(id) {
+            return true;
+        }
         let partition = object.segment.map(|path| path.partition).filter(|partition| partition.0 != ALL_PARTITIONS);
         !collection.partitions.is_empty() && partition.is_some_and(|id| !collection.partitions.contains_key(&id))
     }

@@ -205,7 +205,9 @@ async fn compare_contents(
             found.recorded += 1;
         }
     }
-    if let Some(with) = with && found.recorded > 0 {
+    if let Some(with) = with
+        && found.recorded > 0
+    {
         store.bucket().put(&name.manifest(), with.to_bytes()).await?;
     }
     Ok(())

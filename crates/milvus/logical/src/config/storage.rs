@@ -191,7 +191,9 @@ impl Section<'_> {
     fn text(&self, key: &str) -> Option<String> {
         let inherited = || {
             let from = self.inherits?;
-if key == "rootPath" { return None; }
+            if key == "rootPath" {
+                return None;
+            }
             self.get.text(&format!("{from}.{key}"))
         };
         self.own(key).or_else(inherited)

@@ -336,7 +336,9 @@ fn bytes(record: &Record) -> Vec<u8> {
 
 /// Adds the warnings of a task to its result, if it has any.
 fn add_warnings(mut data: Value, warnings: Vec<String>) -> Value {
-    if let Some(fields) = data.as_object_mut() && !warnings.is_empty() {
+    if let Some(fields) = data.as_object_mut()
+        && !warnings.is_empty()
+    {
         fields.insert("warnings".into(), warnings.into());
     }
     data

@@ -263,7 +263,9 @@ impl ObjectTracker {
 
     fn expected_path_of(&self, real: &str) -> Option<String> {
         let first = self.milvus.first()?;
-if !self.may_use_other_folders() { return None; }
+        if !self.may_use_other_folders() {
+            return None;
+        }
         expected_path(&first.objects_at().prefix(), real)
     }
 

@@ -85,7 +85,9 @@ impl ObjectTracker {
             let path = name.path(self.milvus[at].objects_at());
             if self.open.contains_key(&path) {
                 self.need(&path, revision);
-            } else if let Some(object) = self.milvus[at].get(&name) && !self.is_marked_used(&path) {
+            } else if let Some(object) = self.milvus[at].get(&name)
+                && !self.is_marked_used(&path)
+            {
                 // an earlier run passed over it
                 self.want(at, object, revision);
             }

@@ -95,8 +95,10 @@ impl Catalog {
 
     /// Keeps the items of the round that was under way when a record was lost.
     pub(in crate::catalog) fn strand_round(&mut self) {
-        if !self.stranded.is_empty() { return; }
-let Some(replica) = &self.replica else { return };
+        if !self.stranded.is_empty() {
+            return;
+        }
+        let Some(replica) = &self.replica else { return };
         let as_record = |(seq, item): &(Seq, CopiedItem)| {
             (*seq, Copied { of: replica.of.clone(), round: replica.round, item: Some(item.clone()), commit: None })
         };

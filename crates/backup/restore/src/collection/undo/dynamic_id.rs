@@ -36,7 +36,9 @@ pub(super) async fn complete_schema(reader: &mut Reader<'_>, collection: &LiveCo
 /// An archived ID is still that of the dynamic field if Milvus has assigned no other since.
 fn find_id(archived: &CollectionBackup, max_field_id: i64) -> Option<i64> {
     let schema = archived.schema.as_ref()?;
-if find_max_field_id(&archived.properties) != max_field_id { return None; }
+    if find_max_field_id(&archived.properties) != max_field_id {
+        return None;
+    }
     schema.list_stored_fields().into_iter().find(|field| field.is_dynamic).map(|field| field.field_id)
 }
 

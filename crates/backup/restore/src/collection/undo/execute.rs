@@ -244,7 +244,9 @@ impl Writer<'_> {
             let mut steps = self.session.ledger.list_steps(index).into_iter();
             let Some(step) = steps.find(|step| self.group_of(index, *step) == group) else { continue };
             len += self.session.ledger.keys[index].len();
-            if let Some(row) = step.row && group.verb != Verb::Delete {
+            if let Some(row) = step.row
+                && group.verb != Verb::Delete
+            {
                 let row = self.session.ledger.rows.read(row)?;
                 len += row.len();
                 batch.rows.push(row);

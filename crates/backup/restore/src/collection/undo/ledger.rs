@@ -166,15 +166,17 @@ impl Ledger {
     /// The number of restored rows to which the model has given other vectors than they had.
     pub(super) fn count_changed_embeddings(&self) -> Result<u64> {
         let mut count = 0;
-        if self.layout.has_computed_fields() { for index in 0..self.keys.len() {
-            if self.fate_of(index) == Some(Fate::Restore)
-                && let Some(rows) = self.histories[index].find_restored(&self.rules)
-            {
-                let [earlier, written] =
-                    <[_; 2]>::from(rows).map(|row| self.rows.read(self.rules.computed[&row.offset]));
-                count += u64::from(!self.layout.are_similar(&earlier?, &written?));
+        if self.layout.has_computed_fields() {
+            for index in 0..self.keys.len() {
+                if self.fate_of(index) == Some(Fate::Restore)
+                    && let Some(rows) = self.histories[index].find_restored(&self.rules)
+                {
+                    let [earlier, written] =
+                        <[_; 2]>::from(rows).map(|row| self.rows.read(self.rules.computed[&row.offset]));
+                    count += u64::from(!self.layout.are_similar(&earlier?, &written?));
+                }
             }
-        } }
+        }
         Ok(count)
     }
 }

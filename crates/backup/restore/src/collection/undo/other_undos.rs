@@ -117,7 +117,9 @@ pub(super) fn refuse_moved_rows(finished: &[Recorded], request: &UndoRequest) ->
         // each reversal takes back the one before
         let chain: Vec<&Recorded> =
             std::iter::successors(Some(undo), |undo| find_reversal(undo)).take(finished.len()).collect();
-        if let Some(last) = chain.last() && chain.len().is_multiple_of(2) {
+        if let Some(last) = chain.last()
+            && chain.len().is_multiple_of(2)
+        {
             let command = request.renderer.write_reversal(find_written(last), true);
             return refuse(last, format!("revert that undo instead, with `{command}`"));
         }

@@ -123,7 +123,9 @@ impl Search<'_> {
             let log = contents.find_binlog(&path)?;
             let read = reader.read_deletes(&log, |key, time| {
                 // the row log has the later ones
-                if let Some(index) = ledger.find(&key) && time < *ledger.rules.period.start() {
+                if let Some(index) = ledger.find(&key)
+                    && time < *ledger.rules.period.start()
+                {
                     ledger.histories[index].add(Change { time, partition, row: None });
                 }
             });

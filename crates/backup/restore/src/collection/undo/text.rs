@@ -64,9 +64,12 @@ pub(super) fn explain(plan: &mut UndoPlan, session: &Session) {
     if restores && let Some(ttl_ms) = find_ttl_ms(&session.collection) {
         plan.warnings.push(format!("the collection's TTL of {} starts again for the restored rows", duration(ttl_ms)));
     }
-    if restores && ledger.layout.has_computed_fields() { for name in list_models(session) {
-        plan.warnings.push(format!("Milvus calls the model of the function {} again for each row", printable(name)));
-    } }
+    if restores && ledger.layout.has_computed_fields() {
+        for name in list_models(session) {
+            plan.warnings
+                .push(format!("Milvus calls the model of the function {} again for each row", printable(name)));
+        }
+    }
 
     if session.request.key_map.is_some() && session.keys != KeySource::Milvus {
         plan.notes.push("the rows keep their keys, so --new-keys is not needed".into());
@@ -114,8 +117,10 @@ pub(super) fn explain(plan: &mut UndoPlan, session: &Session) {
 fn describe_small_requests(sizes: &[u64]) -> Vec<String> {
     let limit = sizes.iter().max().map_or(0, |largest| largest / SMALL_REQUEST_FACTOR);
     let (small, large): (Vec<u64>, Vec<u64>) = sizes.iter().filter(|rows| **rows > 0).partition(|rows| **rows <= limit);
-    if small.is_empty() { return Vec::new(); }
-let Some(min_rows) = large.iter().min() else { return Vec::new() };
+    if small.is_empty() {
+        return Vec::new();
+    }
+    let Some(min_rows) = large.iter().min() else { return Vec::new() };
     let [small_total, large_total] = [&small, &large]
         .map(|sizes| format!("{} in {}", plural(sizes.iter().sum(), "row"), plural(sizes.len() as u64, "request")));
     vec![

@@ -115,7 +115,9 @@ impl PreparedRestore {
             tokio::task::spawn_blocking(move || write_metadata(&to, unnamed, &Restored { keys, buckets })).await??;
             plan.warnings.extend(owners.finish());
         }
-        if let Some(target) = objects.target && request.shard.is_none() {
+        if let Some(target) = objects.target
+            && request.shard.is_none()
+        {
             plan.notes.important.extend(shards::remove_receipts(&target.bucket, &objects.receipts).await);
         }
 

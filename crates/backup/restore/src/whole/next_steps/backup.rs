@@ -52,7 +52,8 @@ impl PreparedRestore {
         let is_elsewhere =
             self.request.changes.as_ref().is_some_and(|changes| changes.queue_use == OldQueueUse::Untouched);
         let is_running = !is_elsewhere && self.step_context.backup.as_ref().is_some_and(is_alive_here);
-        let target = if self.plan.rows.is_some() { self.request.changes.as_ref().map(|changes| &changes.queue) } else { None };
+        let target =
+            if self.plan.rows.is_some() { self.request.changes.as_ref().map(|changes| &changes.queue) } else { None };
         match (&invocation.config_file, target) {
             (Some(_), Some(QueueTarget::Named(queue))) if invocation.queue.as_ref() != Some(queue) => {
                 step.text = "restart the backup. If the agent is still running, stop it first".into();

@@ -108,7 +108,9 @@ pub(super) fn read(
             notes.push(format!("{refusal}; its keys are restored unmodified, including stale sessions"));
             continue;
         }
-        if let Some(version) = layout.unknown_release() && layout.check().is_ok() {
+        if let Some(version) = layout.unknown_release()
+            && layout.check().is_ok()
+        {
             notes.push(format!(
                 "Milvus {version} is not known to this version of eyrie, which knows {}. All of its keys are \
                  recognized, and are treated as keys of Milvus 3.0. A newer version of eyrie may know more",

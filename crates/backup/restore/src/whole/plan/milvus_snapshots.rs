@@ -79,7 +79,9 @@ impl MilvusSnapshots {
             }
         }
 
-        if let Some(path) = target.at.local_path() && !all.moved.is_empty() {
+        if let Some(path) = target.at.local_path()
+            && !all.moved.is_empty()
+        {
             notes.push(format!(
                 "Milvus can restore its snapshots only with {} as its localStorage.path, since their files contain \
                  that path. In a container, mount the restored folder there",

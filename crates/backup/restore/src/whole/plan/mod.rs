@@ -226,7 +226,9 @@ impl fmt::Display for RestorePlan {
                     "    left out: {count} of replaced segments and deleted indexes, which Milvus does not need"
                 )?;
             }
-            if let Some(secs) = self.objects_secs && objects.copy > 0 {
+            if let Some(secs) = self.objects_secs
+                && objects.copy > 0
+            {
                 writeln!(
                     f,
                     "  copying takes about {}, estimated from how fast the metadata was read",

@@ -137,8 +137,10 @@ impl Choice<'_> {
 
     /// The warning for a point in time that follows a large loss.
     fn warn_of_loss(&self) -> Option<Warning> {
-        if self.request.invocation.accepts_loss { return None; }
-let loss = self.catalog.source_loss()?;
+        if self.request.invocation.accepts_loss {
+            return None;
+        }
+        let loss = self.catalog.source_loss()?;
         if !loss.affects(self.line, self.asked.revision) {
             None
         } else if loss.is_clean_up() {
@@ -198,7 +200,9 @@ let loss = self.catalog.source_loss()?;
     async fn warn_of_fallback(&self, chosen: Revision) -> Option<Warning> {
         let newest = self.line.newest_revision().filter(|newest| *newest > chosen);
         let newest = newest?;
-if self.request.point.at() != PointInTime::Latest { return None; }
+        if self.request.point.at() != PointInTime::Latest {
+            return None;
+        }
         let verdict = Box::new(self.catalog.verdict(self.line, newest));
         Some(Warning::NotNewest { chosen, newest, verdict, partial: self.find_partial_after(chosen).await })
     }

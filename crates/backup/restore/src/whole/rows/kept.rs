@@ -140,8 +140,10 @@ impl RowPlanner<'_> {
 async fn warn_of_short_retention(kept: OldQueue, positions: &LogPositions) -> Option<Warning> {
     let channels = list_used_channels(positions, kept.config.kind());
     let retention = Queue::new(&kept.config, kept.bucket).ok()?.read_retention(&channels).await.ok()??;
-    if !retention.is_short() { return None; }
-let command = kept.config.describe_longer_retention()?;
+    if !retention.is_short() {
+        return None;
+    }
+    let command = kept.config.describe_longer_retention()?;
     Some(Warning::Queue(QueueWarning::KeptWithShortRetention { command }))
 }
 

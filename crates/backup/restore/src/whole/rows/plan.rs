@@ -272,7 +272,8 @@ impl RowPlanner<'_> {
             return Ok(None);
         }
         let prefix = self.woodpecker_prefix.as_deref();
-        let found = if rows.is_streaming { NewWoodpecker::of(self.layout.generation, self.roots, prefix) } else { None };
+        let found =
+            if rows.is_streaming { NewWoodpecker::of(self.layout.generation, self.roots, prefix) } else { None };
         found.map(Some).ok_or_else(|| {
             let cause = format!(
                 "only Milvus 2.6 or later can switch from {} to Woodpecker: earlier releases do not have Woodpecker",

@@ -118,7 +118,9 @@ async fn respond(State(server): State<StandIn>, request: Request) -> Response {
     if store.ways.minio.is_some() {
         response.headers_mut().insert("server", "MinIO".parse().unwrap());
     }
-    if let Some(sum) = parts.headers.get(CRC_HEADER) && store.ways.minio == Some(Crc::Checked) {
+    if let Some(sum) = parts.headers.get(CRC_HEADER)
+        && store.ways.minio == Some(Crc::Checked)
+    {
         response.headers_mut().insert(CRC_HEADER, sum.clone());
     }
     response

@@ -45,22 +45,24 @@ impl PendingSegment {
 impl PendingInserts {
     /// Takes a request of this physical channel.
     pub fn add(&mut self, physical: &str, request: &Request<Body>) {
-        if request.is_whole { for body in &request.messages {
-            let Body::Insert(rows) = body else { continue };
-            let new = || PendingSegment { physical: physical.to_owned(), times: Vec::new(), rows: 0 };
-            if rows.count > 0 {
-                let segment = self.segments.entry(rows.path).or_insert_with(new);
-                segment.rows = segment.rows.saturating_add(rows.count);
+        if request.is_whole {
+            for body in &request.messages {
+                let Body::Insert(rows) = body else { continue };
+                let new = || PendingSegment { physical: physical.to_owned(), times: Vec::new(), rows: 0 };
+                if rows.count > 0 {
+                    let segment = self.segments.entry(rows.path).or_insert_with(new);
+                    segment.rows = segment.rows.saturating_add(rows.count);
 
-                let times = &mut segment.times;
-                if let [.., kept, newest] = times[..]
-                    && newest.unix_ms() < kept.unix_ms() + SAMPLED_EVERY_MS
-                {
-                    times.pop();
+                    let times = &mut segment.times;
+                    if let [.., kept, newest] = times[..]
+                        && newest.unix_ms() < kept.unix_ms() + SAMPLED_EVERY_MS
+                    {
+                        times.pop();
+                    }
+                    times.push(request.time);
                 }
-                times.push(request.time);
             }
-        } }
+        }
     }
 
     /// The segments with inserts before their shard's checkpoint, each with that checkpoint. Forgets those without a shard.

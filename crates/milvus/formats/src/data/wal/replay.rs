@@ -241,7 +241,9 @@ impl Replay {
     pub fn sample(&mut self, physical: &str, message: &LogMessage<'_>) {
         let (Body::Insert(rows) | Body::Delete(rows)) = message.body else { return };
         let field = self.primary_keys.get(&rows.path.collection);
-        if let Some(field) = field && self.follows_checkpoint(physical, message) {
+        if let Some(field) = field
+            && self.follows_checkpoint(physical, message)
+        {
             self.replayed.entry(rows.path.collection).or_default().sample.observe(field, message);
         }
     }
@@ -390,15 +392,19 @@ impl Replay {
     }
 
     fn repeated_period(&self, shard: &Shard) -> Option<Range<HybridTs>> {
-        if !self.is_streaming { return None; }
-let oldest = self.delete_order.oldest_flushed(&shard.channel)?;
+        if !self.is_streaming {
+            return None;
+        }
+        let oldest = self.delete_order.oldest_flushed(&shard.channel)?;
         let limit = HybridTs::from_unix_ms(shard.checkpoint.unix_ms().saturating_sub(REPEATED_DELETES_AGE_MAX_MS));
         Some(oldest.max(limit)..shard.checkpoint).filter(|times| !times.is_empty())
     }
 
     fn follows_checkpoint(&self, physical: &str, message: &LogMessage<'_>) -> bool {
         let Some(shards) = self.shards.get(physical) else { return false };
-if message.time > self.until { return false; }
+        if message.time > self.until {
+            return false;
+        }
         // A checkpoint of the streaming service can be the time of the first write that is not flushed. After an upgrade,
         // that write may be one of the release before.
         let is_inclusive = self.is_streaming || message.is_streaming;

@@ -169,7 +169,9 @@ impl Inventory {
                 if old.database() != item.database() {
                     details.push(format!("moved from database `{}`", self.database_name(old.database())));
                 }
-                if let Some(was) = old.collection && old.collection != item.collection {
+                if let Some(was) = old.collection
+                    && old.collection != item.collection
+                {
                     let name = self.collection(was).map_or_else(|| was.to_string(), |was| was.name.clone());
                     details.push(format!("was an alias of `{name}`"));
                 }

@@ -122,7 +122,9 @@ pub(super) async fn begun(
         return Ok(if is_whole { Begun::Whole } else { Begun::Part });
     }
     let Some(job_id) = find_job(journal) else { return Ok(Begun::Nothing) };
-if head.collection_id != 0 { return Ok(Begun::Nothing); }
+    if head.collection_id != 0 {
+        return Ok(Begun::Nothing);
+    }
     let state = milvus.get_restore_snapshot_state(pb::GetRestoreSnapshotStateRequest { job_id }).await;
     let goes_on = state.is_ok_and(|state| state.info.is_some_and(|info| info.state != FAILED));
     Ok(if goes_on { Begun::Part } else { Begun::Nothing })

@@ -99,7 +99,9 @@ pub(crate) fn check_unconverted<'i>(
 ) -> Result<()> {
     let grouped = items.find(|item| item.segments().any(|(_, one)| one.storage_version == layout::COLUMN_GROUPS));
     let Some(item) = grouped else { return Ok(()) };
-if !misses_column_groups(milvus, settings) { return Ok(()); }
+    if !misses_column_groups(milvus, settings) {
+        return Ok(());
+    }
     let what = format!(
         "Milvus {} with local storage cannot import the segments of {}, which have storage version 2, and {why}; \
          nothing was changed",

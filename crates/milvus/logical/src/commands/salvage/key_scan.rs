@@ -258,12 +258,14 @@ async fn fill(
             segment.verdict = Verdict::Damaged(vec![why.clone()]);
         }
     }
-    if first { for (path, span) in spans {
-        found.seen.key_len_max = found.seen.key_len_max.max(span.longest);
-        if let Some(segment) = found.segment_mut(&path) {
-            (segment.keys, segment.times) = (span.keys, span.times);
+    if first {
+        for (path, span) in spans {
+            found.seen.key_len_max = found.seen.key_len_max.max(span.longest);
+            if let Some(segment) = found.segment_mut(&path) {
+                (segment.keys, segment.times) = (span.keys, span.times);
+            }
         }
-    } }
+    }
     Ok(!damaged.is_empty())
 }
 

@@ -25,8 +25,8 @@ pub(super) enum Metadata<'a> {
 }
 
 /// A check of the bucket, or why it failed.
-pub(super) struct BucketCheck {
-    pub(super) result: Result<BucketReport>,
+pub struct BucketCheck {
+    pub result: Result<BucketReport>,
     /// The flags with which `eyrie backup heal` finds the same store and bucket; `None` for a snapshot.
     heal_flags: Option<ArchiveFlags>,
 }
@@ -46,7 +46,7 @@ impl BucketCheck {
     }
 
     /// What was checked, for the list at the top.
-    pub(super) fn summary(&self) -> Option<String> {
+    pub fn summary(&self) -> Option<String> {
         let report = self.result.as_ref().ok()?;
         Some(match report.verdict {
             BucketVerdict::Intact => report.lines().join("; "),
@@ -95,7 +95,7 @@ impl BucketCheck {
     }
 
     /// The damaged files, for the end of the text.
-    pub(super) fn files(&self) -> String {
+    pub fn files(&self) -> String {
         let mut text = String::new();
         for collection in self.result.iter().flat_map(|report| &report.damaged) {
             text += &format!("\nDamaged files of {}:\n", collection.name);

@@ -1,6 +1,6 @@
 //! Whether the configured backup can be restored.
 
-use eyrie_agent::assessment::{Advisor, AgentState, Examination, assess_without_age, describe};
+use crate::assessment::{Advisor, AgentState, Examination, assess_without_age, describe};
 use eyrie_archive::config::Config;
 use eyrie_archive::{Archive, ErrorKind};
 use eyrie_catalog::assessment::{Answer, Judge};

@@ -1,42 +1,22 @@
 //! `eyrie doctor`: diagnoses a cluster and suggests commands.
-//!
-//! [`collect`] queries the members, [`model`] has the observations, and [`rules`] derives the findings. Works with
-//! Eyrie and etcd, is read-only, and needs only the client port. [`bucket`] adds the findings about Milvus's bucket.
-
-mod alarms;
-mod backup;
-mod bucket;
-mod collect;
-mod console;
-mod milvus;
-mod model;
-mod queue;
-mod rules;
-mod unflushed;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Parser, ValueEnum};
+use eyrie_agent::doctor::{
+    BucketCheck, Diagnosis, Finding, MemberStatus, Observations, ObservedMember, Severity, Subject, diagnose,
+};
 use eyrie_api::client::User;
-use eyrie_archive::ErrorKind;
-use eyrie_archive::config::{Config, MilvusSection, SourceConfig};
+use eyrie_archive::config::{MilvusSection, SourceConfig};
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl};
 use eyrie_text::{ArchiveFlags, byte_size, plural};
 
-pub(crate) use self::alarms::source_check;
-use self::bucket::{BucketCheck, Metadata};
-use self::collect::Members;
-pub(crate) use self::console::inspector;
-use self::model::{MemberStatus, Observations, ObservedMember};
-use self::rules::{Finding, Severity, findings};
 use crate::backup::OrExit;
 use crate::{Exit, output};
 
 /// The command line is invalid, or a file that it names cannot be read.
 const USAGE: i32 = 64;
-/// Milvus's default `etcd.rootPath`.
-const ROOT_DEFAULT: &str = "by-dev";
 
 /// Diagnose a running cluster, its host and Milvus's bucket, and suggest commands
 ///
@@ -94,14 +74,6 @@ enum Output {
     Json,
 }
 
-/// What is checked.
-struct Subject {
-    /// The configuration file, with the flags applied.
-    config: Option<Config>,
-    source: SourceConfig,
-    milvus: Option<MilvusSection>,
-}
-
 /// Runs the command and returns the exit code.
 pub(crate) fn run(args: Vec<OsString>) -> Exit {
     let has_endpoints = args.iter().any(|arg| arg.as_encoded_bytes().starts_with(b"--endpoints"));
@@ -109,19 +81,11 @@ pub(crate) fn run(args: Vec<OsString>) -> Exit {
     let examined = args.subject(has_endpoints).and_then(|subject| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| format!("cannot start: {error}"))?;
-        let (seen, bucket) = runtime.block_on(examine(&args, &subject))?;
-        let running = if args.snapshot.is_none() { subject.config.as_ref() } else { None };
-        let queue = running.and_then(|config| runtime.block_on(queue::examine(config)));
-        let of_backup = running.map(|config| runtime.block_on(backup::examine(config))).unwrap_or_default();
-        Ok((seen, bucket, queue, of_backup))
+        runtime.block_on(diagnose(&subject))
     });
-    let (seen, bucket, queue, of_backup) = examined.or_refuse(crate::progress::Output::Text).map_err(|_| USAGE)?;
+    let Diagnosis { seen, bucket, findings: found } =
+        examined.or_refuse(crate::progress::Output::Text).map_err(|_| USAGE)?;
 
-    let mut found = if args.snapshot.is_some() { Vec::new() } else { findings(&seen) };
-    // only a configured queue has a finding of its own
-    found.retain(|finding| finding.kind != unflushed::KIND || queue.is_none());
-    found.extend(bucket.iter().flat_map(BucketCheck::findings).chain(queue).chain(of_backup));
-    found.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
     match args.output {
         Output::Text => output::out(&text(&seen, bucket.as_ref(), &found)),
         Output::Json => output::out(&json(&seen, bucket.as_ref(), &found)),
@@ -130,31 +94,6 @@ pub(crate) fn run(args: Vec<OsString>) -> Exit {
         None | Some(Severity::Note) => Ok(0),
         Some(Severity::Warning) => Ok(1),
         Some(Severity::Critical) => Ok(2),
-    }
-}
-
-/// Observes the cluster, unless a snapshot takes its place, and checks the bucket if one is known.
-async fn examine(args: &Args, subject: &Subject) -> Result<(Observations, Option<BucketCheck>), String> {
-    let metadata = match (&args.snapshot, &subject.config) {
-        (Some(file), _) => Metadata::Snapshot(file),
-        (None, Some(config)) => Metadata::Configured(config),
-        (None, None) => Metadata::Cluster(&subject.source),
-    };
-    let mut seen = Observations::default();
-    if args.snapshot.is_none() {
-        let client = subject.source.client().map_err(|error| error.cause)?;
-        let members = if args.cluster { Members::Listed } else { Members::Given };
-        let root = args.root_path.as_deref().or(subject.milvus.as_ref().and_then(|milvus| milvus.root.as_deref()));
-        let flags = collect::typed_flags(subject.config.as_ref(), &client);
-        seen = collect::observe(client, members, Some(root.unwrap_or(ROOT_DEFAULT))).await;
-        seen.client = flags;
-    }
-
-    let Some(section) = &subject.milvus else { return Ok((seen, None)) };
-    let bucket = BucketCheck::run(section, metadata, args.heal_flags(subject)).await;
-    match &bucket.result {
-        Err(error) if args.snapshot.is_some() && error.kind == ErrorKind::LocalFile => Err(error.to_string()),
-        _ => Ok((seen, Some(bucket))),
     }
 }
 
@@ -190,7 +129,15 @@ impl Args {
                 config.source().map_err(|error| error.to_string())?
             }
         };
-        Ok(Subject { config, source, milvus })
+        Ok(Subject {
+            heal_flags: self.heal_flags(&source),
+            config,
+            source,
+            all_members: self.cluster,
+            snapshot: self.snapshot.clone(),
+            root: self.root_path.clone(),
+            milvus,
+        })
     }
 
     fn endpoints(&self) -> Vec<String> {
@@ -215,10 +162,10 @@ impl Args {
     }
 
     /// The store and the bucket of these arguments, as flags of `eyrie backup`.
-    fn heal_flags(&self, subject: &Subject) -> ArchiveFlags {
+    fn heal_flags(&self, source: &SourceConfig) -> ArchiveFlags {
         let store = match &self.config {
             Some(file) => ("--config", file.display().to_string()),
-            None => ("--etcd", subject.source.endpoints.join(",")),
+            None => ("--etcd", source.endpoints.join(",")),
         };
         let typed =
             [("--bucket", &self.bucket), ("--bucket-root", &self.bucket_root), ("--milvus-root", &self.root_path)];
@@ -277,20 +224,11 @@ fn describe_state(member: &ObservedMember, status: &MemberStatus) -> String {
     let program = if member.has_metric("eyrie_build_info") { "Eyrie as etcd" } else { "version" };
     format!(
         "{}, {program} {}, database size {}, revision {}",
-        role(status),
+        status.role(),
         status.version,
         byte_size(status.db_bytes),
         status.revision
     )
-}
-
-fn role(status: &MemberStatus) -> &'static str {
-    match status {
-        MemberStatus { learner: true, .. } => "learner",
-        MemberStatus { leader: 0, .. } => "without a leader",
-        MemberStatus { leader, member, .. } if leader == member => "leader",
-        _ => "follower",
-    }
 }
 
 fn json(seen: &Observations, bucket: Option<&BucketCheck>, found: &[Finding]) -> String {

@@ -267,7 +267,9 @@ fn stores_here(endpoints: &[Address]) -> Vec<Local> {
         let words: Vec<String> =
             line.split(|byte| *byte == 0).map(|word| String::from_utf8_lossy(word).into_owned()).collect();
         let Some(dir) = data_dir(&words) else { continue };
-if !ports.iter().any(|port| names_port(&words, *port)) { continue; }
+        if !ports.iter().any(|port| names_port(&words, *port)) {
+            continue;
+        }
         // The path as the process sees it, which may run in a container.
         let within = entry.path().join("root").join(dir.trim_start_matches('/'));
         let here = if Path::new(&dir).is_absolute() { within } else { entry.path().join("cwd").join(&dir) };
@@ -299,7 +301,9 @@ fn names_port(words: &[String], port: u16) -> bool {
 fn value_of(words: &[String], flag: &str) -> Option<String> {
     words.iter().enumerate().find_map(|(at, word)| {
         let rest = word.trim_start_matches('-').strip_prefix(flag)?;
-if !word.starts_with('-') { return None; }
+        if !word.starts_with('-') {
+            return None;
+        }
         match rest.strip_prefix('=') {
             Some(value) => Some(value.to_owned()),
             None if rest.is_empty() => words.get(at + 1).cloned(),

@@ -8,62 +8,62 @@ use serde::Serialize;
 
 /// All observations.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Observations {
+pub struct Observations {
     /// Time of the observation in Unix seconds.
-    pub(crate) now_secs: i64,
+    pub now_secs: i64,
     /// The queried members.
-    pub(crate) members: Vec<ObservedMember>,
+    pub members: Vec<ObservedMember>,
     /// The cluster's member list; empty if no member returned it.
-    pub(crate) listed: Vec<Listed>,
+    pub listed: Vec<Listed>,
     /// Active alarms: member id and type.
-    pub(crate) alarms: Vec<(u64, String)>,
+    pub alarms: Vec<(u64, String)>,
     /// No member has returned the list of alarms.
-    pub(crate) are_alarms_unknown: bool,
+    pub are_alarms_unknown: bool,
     /// The size of the Milvus in this cluster, if there is one.
-    pub(crate) milvus: Option<Milvus>,
+    pub milvus: Option<Milvus>,
     /// Milvus's metadata, if it was read.
-    pub(crate) metadata: Option<Metadata>,
+    pub metadata: Option<Metadata>,
     /// Servers that run on this machine.
-    pub(crate) here: Vec<Local>,
+    pub here: Vec<Local>,
     /// Number of cores and bytes of memory of this machine.
-    pub(crate) machine: (usize, u64),
+    pub machine: (usize, u64),
     /// What a command needs to reach the cluster.
-    pub(crate) client: ClientFlags,
+    pub client: ClientFlags,
 }
 
 /// What proposed commands need besides endpoints. It has no password: `eyrie ctl` asks for that.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct ClientFlags {
+pub struct ClientFlags {
     /// Flags with their values, quoted for a shell.
-    pub(crate) flags: Vec<String>,
+    pub flags: Vec<String>,
     /// Whether `ETCDCTL_ENDPOINTS` is set in the user's shell.
-    pub(crate) has_endpoints_variable: bool,
+    pub has_endpoints_variable: bool,
 }
 
 /// A queried member.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct ObservedMember {
+pub struct ObservedMember {
     /// The endpoint as the user gave it.
-    pub(crate) endpoint: String,
+    pub endpoint: String,
     /// Whether the connection is local to this machine.
-    pub(crate) local: bool,
+    pub local: bool,
     /// Whether the connection uses TLS.
-    pub(crate) encrypted: bool,
+    pub encrypted: bool,
     /// The member's status, or why there is none.
-    pub(crate) status: Result<MemberStatus, StatusError>,
+    pub status: Result<MemberStatus, StatusError>,
     /// The member's metrics, or why there are none.
-    pub(crate) metrics: Result<Metrics, String>,
+    pub metrics: Result<Metrics, String>,
     /// Why `/health` is false, if writes fail there without an alarm.
-    pub(crate) write_trouble: Option<String>,
+    pub write_trouble: Option<String>,
     /// How far its clock is ahead of the local one, accurate to about a second.
-    pub(crate) clock_ahead_secs: Option<f64>,
+    pub clock_ahead_secs: Option<f64>,
     /// Expiry of its certificate in Unix seconds.
-    pub(crate) certificate_ends: Option<i64>,
+    pub certificate_ends: Option<i64>,
 }
 
 /// Why a member has given no status, with the message of the call.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
-pub(crate) enum StatusError {
+pub enum StatusError {
     #[error("{0}")]
     LoginRejected(String),
     #[error("{0}")]
@@ -85,89 +85,101 @@ impl From<&str> for StatusError {
 
 impl ObservedMember {
     /// Whether the member's metrics could be read, and have this one.
-    pub(super) fn has_metric(&self, name: &str) -> bool {
+    pub fn has_metric(&self, name: &str) -> bool {
         self.metrics.as_ref().is_ok_and(|metrics| metrics.get(name).is_some())
     }
 
     /// Whether the member has responded, but not accepted the login.
-    pub(crate) fn refuses_login(&self) -> bool {
+    pub fn refuses_login(&self) -> bool {
         matches!(self.status, Err(StatusError::LoginRejected(_) | StatusError::LoginRequired(_)))
     }
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct MemberStatus {
+pub struct MemberStatus {
     /// Latency of the response.
-    pub(crate) took: Duration,
-    pub(crate) member: u64,
-    pub(crate) leader: u64,
-    pub(crate) version: String,
-    pub(crate) db_bytes: i64,
-    pub(crate) db_used_bytes: i64,
-    pub(crate) revision: i64,
-    pub(crate) raft_index: u64,
-    pub(crate) applied_index: u64,
+    pub took: Duration,
+    pub member: u64,
+    pub leader: u64,
+    pub version: String,
+    pub db_bytes: i64,
+    pub db_used_bytes: i64,
+    pub revision: i64,
+    pub raft_index: u64,
+    pub applied_index: u64,
     /// The member does not serve, because another store runs at an address of its cluster.
-    pub(crate) has_rival: bool,
-    pub(crate) learner: bool,
+    pub has_rival: bool,
+    pub learner: bool,
+}
+
+impl MemberStatus {
+    /// The member's role, in the words of reports.
+    pub fn role(&self) -> &'static str {
+        match self {
+            Self { learner: true, .. } => "learner",
+            Self { leader: 0, .. } => "without a leader",
+            Self { leader, member, .. } if leader == member => "leader",
+            _ => "follower",
+        }
+    }
 }
 
 /// An entry of the cluster's member list.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Listed {
-    pub(crate) member: u64,
-    pub(crate) name: String,
+pub struct Listed {
+    pub member: u64,
+    pub name: String,
     /// The host of its first peer URL.
-    pub(crate) host: String,
-    pub(crate) peer_urls: Vec<String>,
-    pub(crate) client_urls: Vec<String>,
+    pub host: String,
+    pub peer_urls: Vec<String>,
+    pub client_urls: Vec<String>,
     /// Whether the member has published its client URLs.
-    pub(crate) has_started: bool,
-    pub(crate) learner: bool,
+    pub has_started: bool,
+    pub learner: bool,
 }
 
 /// The size of a Milvus installation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Milvus {
+pub struct Milvus {
     /// Collections that are not dropped.
-    pub(crate) collections: u64,
+    pub collections: u64,
     /// The collections' segments that are not dropped.
-    pub(crate) segments: u64,
+    pub segments: u64,
     /// There were too many segments to read their states, so `segments` is an upper bound.
-    pub(crate) counts_dropped_segments: bool,
+    pub counts_dropped_segments: bool,
     /// The flushed rows of those segments, if they were read.
-    pub(crate) rows: Option<u64>,
+    pub rows: Option<u64>,
 }
 
 /// Information from Milvus's metadata.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub(crate) struct Metadata {
+pub struct Metadata {
     /// Milvus's `etcd.rootPath`.
-    pub(crate) root: String,
-    pub(crate) version: String,
+    pub root: String,
+    pub version: String,
     /// Storage versions and special features, one line each.
-    pub(crate) notes: Vec<String>,
+    pub notes: Vec<String>,
     /// For each collection that may have unflushed writes, their greatest age in milliseconds; the oldest first.
     #[serde(skip)]
-    pub(crate) unflushed_ms: Vec<u64>,
+    pub unflushed_ms: Vec<u64>,
     /// Why a backup does not support all of it.
     #[serde(skip)]
-    pub(crate) refusal: Option<UnsupportedLayout>,
+    pub refusal: Option<UnsupportedLayout>,
 }
 
 /// A server that runs on this machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Local {
-    pub(crate) data_dir: String,
+pub struct Local {
+    pub data_dir: String,
     /// The block device of its data directory.
-    pub(crate) device: u64,
+    pub device: u64,
 }
 
 /// The values of a `/metrics` page, summed over all labels.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Metrics {
+pub struct Metrics {
     /// The peer URLs of other stores that share an address with the member's cluster.
-    pub(crate) other_stores: Vec<String>,
+    pub other_stores: Vec<String>,
     values: BTreeMap<String, f64>,
     /// Histogram buckets by name, then by upper bound in billionths (so that it can be a map key), with cumulative
     /// counts.
@@ -176,7 +188,7 @@ pub(crate) struct Metrics {
 
 impl Metrics {
     /// Parses the Prometheus text format. Ignores invalid lines.
-    pub(crate) fn read(page: &str) -> Metrics {
+    pub fn read(page: &str) -> Metrics {
         let mut metrics = Metrics::default();
         for line in page.lines().filter(|line| !line.starts_with('#')) {
             let Some((series, value)) = line.rsplit_once(' ') else { continue };
@@ -197,19 +209,19 @@ impl Metrics {
     }
 
     /// The value with this name.
-    pub(crate) fn get(&self, name: &str) -> Option<f64> {
+    pub fn get(&self, name: &str) -> Option<f64> {
         self.values.get(name).copied()
     }
 
     /// The bounds of a histogram in seconds, with the number of events up to each.
-    pub(crate) fn histogram(&self, name: &str) -> Option<Vec<(f64, f64)>> {
+    pub fn histogram(&self, name: &str) -> Option<Vec<(f64, f64)>> {
         let secs = |bound: u128| if bound == u128::MAX { f64::INFINITY } else { bound as f64 / 1e9 };
         Some(self.buckets.get(name)?.iter().map(|(bound, count)| (secs(*bound), *count)).collect())
     }
 
     /// The quantile `share` of a histogram, and its number of events. `None` if there are no events, or if the quantile
     /// is above the last bound.
-    pub(crate) fn below(&self, histogram: &str, share: f64) -> Option<(Duration, f64)> {
+    pub fn below(&self, histogram: &str, share: f64) -> Option<(Duration, f64)> {
         let buckets = self.buckets.get(histogram)?;
         let all = *buckets.get(&u128::MAX)?;
         let (bound, _) = buckets.iter().find(|(_, below)| all > 0.0 && **below >= all * share)?;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use eyrie_agent::SourceCheck;
-use eyrie_agent::alarms::{CriticalFinding, SourceReport};
+use crate::SourceCheck;
+use crate::alarms::{CriticalFinding, SourceReport};
 use eyrie_archive::config::Config;
 
 use super::collect::{Members, observe, source_flags};
@@ -12,7 +12,7 @@ use super::model::Observations;
 use super::rules::{Finding, Severity, findings};
 
 /// Checks the source. It reads neither Milvus's keys nor this machine: no finding about those is critical.
-pub(crate) fn source_check(config: Config) -> SourceCheck {
+pub fn source_check(config: Config) -> SourceCheck {
     // The endpoints that must respond: those that are configured, or have responded before. Another address of the
     // member list may never be reachable from this machine.
     let shared = Arc::new((config, Mutex::new(BTreeSet::new())));

@@ -57,7 +57,7 @@ const DAY_SECS: i64 = 86_400;
 /// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Severity {
+pub enum Severity {
     /// For information.
     Note,
     /// Will cause a problem.
@@ -68,26 +68,26 @@ pub(crate) enum Severity {
 
 /// A problem.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(crate) struct Finding {
-    pub(crate) severity: Severity,
+pub struct Finding {
+    pub severity: Severity,
     /// A stable identifier.
-    pub(crate) kind: &'static str,
+    pub kind: &'static str,
     /// An endpoint, `cluster` or `host`.
-    pub(crate) about: String,
+    pub about: String,
     /// The description of the problem.
-    pub(crate) what: String,
+    pub what: String,
     /// The action or command that fixes it.
-    pub(crate) then: String,
+    pub then: String,
 }
 
 /// A member's quota, if it has one.
-pub(super) fn quota_bytes(metrics: &Metrics) -> Option<f64> {
+pub fn quota_bytes(metrics: &Metrics) -> Option<f64> {
     let configured = metrics.get("etcd_server_quota_backend_bytes").filter(|bytes| *bytes >= 0.0)?;
     Some(if configured == 0.0 { QUOTA_DEFAULT } else { configured })
 }
 
 /// All findings, most severe first.
-pub(crate) fn findings(seen: &Observations) -> Vec<Finding> {
+pub fn findings(seen: &Observations) -> Vec<Finding> {
     let migration = migration::finding(seen);
     let is_migrating = migration.is_some();
     let mut found = Findings { all: migration.into_iter().collect(), commands: Commands(seen), is_migrating };

@@ -1,13 +1,11 @@
-//! The observations and findings in the form that the console shows.
+//! The observations and findings of `doctor`, in the form that the console shows.
 
 use std::sync::Arc;
 
+use eyrie_agent::doctor::{MemberStatus, Observations, ObservedMember, findings, observe_source, quota_bytes};
 use eyrie_archive::config::Config;
-use eyrie_console::{ClusterView, Finding, Inspector, MemberView};
 
-use super::collect::{Members, observe, source_flags};
-use super::model::{Observations, ObservedMember};
-use super::rules::{findings, quota_bytes};
+use crate::{ClusterView, Finding, Inspector, MemberView};
 
 /// Each duration, with the histograms that may have it: the first is that of etcd 3.7.
 const HISTOGRAMS: [(&str, &[&str]); 3] = [
@@ -20,14 +18,14 @@ const HISTOGRAMS: [(&str, &[&str]); 3] = [
 ];
 
 /// Inspects the source of a backup.
-pub(crate) fn inspector(config: Config) -> Inspector {
+pub fn inspector(config: Config) -> Inspector {
     let config = Arc::new(config);
     Box::new(move |diagnose| Box::pin(inspect(config.clone(), diagnose)))
 }
 
 async fn inspect(config: Arc<Config>, diagnose: bool) -> ClusterView {
-    let client = match config.source().and_then(|source| source.client()) {
-        Ok(client) => client,
+    let seen = match observe_source(&config, diagnose).await {
+        Ok(seen) => seen,
         Err(error) => {
             let what = error.what();
             let next = error.next_step();
@@ -35,9 +33,6 @@ async fn inspect(config: Arc<Config>, diagnose: bool) -> ClusterView {
             return ClusterView { findings, ..ClusterView::default() };
         }
     };
-    let root = config.milvus.as_ref().and_then(|milvus| milvus.root.as_deref()).unwrap_or("by-dev");
-    let mut seen = observe(client, Members::ListedIfMore, diagnose.then_some(root)).await;
-    seen.client = source_flags(&config.source);
     let found = if diagnose { findings(&seen) } else { Vec::new() };
     let found = found.into_iter().map(|one| Finding {
         severity: format!("{:?}", one.severity).to_lowercase(),
@@ -59,7 +54,7 @@ fn member(seen: &Observations, member: &ObservedMember) -> MemberView {
     MemberView {
         name: status.map_or_else(|| member.endpoint.clone(), |status| name(seen, status.member)),
         endpoint: member.endpoint.clone(),
-        role: status.map_or("no response", super::role),
+        role: status.map_or("no response", MemberStatus::role),
         version: status.map(|status| status.version.clone()),
         revision: status.map(|status| status.revision),
         database_bytes: status.map(|status| status.db_bytes),
