@@ -49,8 +49,14 @@ impl Load {
     /// archive.
     pub fn new<'a>(listed: impl IntoIterator<Item = &'a str>, pin: Option<Link>) -> Self {
         let listed = listed.into_iter().filter_map(names::record_seq).collect();
-        let (records, checkpoints, history) = Default::default();
-        Self { listed, pin, records, checkpoints, history, wants_history: true }
+        Self {
+            listed,
+            pin,
+            records: Default::default(),
+            checkpoints: Default::default(),
+            history: Default::default(),
+            wants_history: true,
+        }
     }
 
     /// Requests history files only if a record after the checkpoint may change their entries.

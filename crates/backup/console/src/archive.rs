@@ -42,8 +42,13 @@ pub(crate) struct Known {
 impl FollowedArchive {
     pub(crate) fn open(config: &Config) -> Result<Self> {
         let reader = Archive::open(config, &Identities::load(config.console.identity.as_ref())?)?;
-        let (known, events, is_history_wanted, names) = Default::default();
-        Ok(Self { reader: Mutex::new(reader), known, events, is_history_wanted, names })
+        Ok(Self {
+            reader: Mutex::new(reader),
+            known: Default::default(),
+            events: Default::default(),
+            is_history_wanted: Default::default(),
+            names: Default::default(),
+        })
     }
 
     /// Replaces the IDs of collections in a response by their names, if this reader has the private key.

@@ -79,8 +79,7 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn new(inspector: Inspector) -> Self {
-        let (last, samples, diagnosis) = Default::default();
-        Self { inspector, last, samples, diagnosis }
+        Self { inspector, last: Default::default(), samples: Default::default(), diagnosis: Default::default() }
     }
 
     pub(crate) async fn follow(&self) {

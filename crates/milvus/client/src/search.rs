@@ -68,11 +68,21 @@ pub fn unless_invalid<T>(check: &str, outcome: Result<T>, not_done: &mut Vec<Str
 #[boxed]
 pub async fn connect(address: SocketAddr, login: Option<(String, Secret)>) -> Result<Milvus> {
     let (user, password) = login.unzip();
-    let (ca, server_name, identity, rest, management) = Default::default();
     let port = address.port();
     let address = address.ip().to_string();
     let tls = Tls::Disabled;
-    let settings = MilvusSettings { address, port, user, password, tls, ca, server_name, identity, rest, management };
+    let settings = MilvusSettings {
+        address,
+        port,
+        user,
+        password,
+        tls,
+        ca: Default::default(),
+        server_name: Default::default(),
+        identity: Default::default(),
+        rest: Default::default(),
+        management: Default::default(),
+    };
     connect_ready(&settings).await
 }
 

@@ -104,8 +104,15 @@ pub struct ConsoleSection {
 
 impl Default for ConsoleSection {
     fn default() -> Self {
-        let (listen, read_token, admin_token, cert_file, key_file, identity) = Default::default();
-        Self { enabled: true, listen, read_token, admin_token, cert_file, key_file, identity }
+        Self {
+            enabled: true,
+            listen: Default::default(),
+            read_token: Default::default(),
+            admin_token: Default::default(),
+            cert_file: Default::default(),
+            key_file: Default::default(),
+            identity: Default::default(),
+        }
     }
 }
 

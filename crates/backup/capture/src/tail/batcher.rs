@@ -31,8 +31,16 @@ const REVISION_WEIGHT: usize = 64;
 impl SegmentBatcher {
     /// Segments of about `len_max` bytes, or `age_max` after their first revision was received.
     pub fn new(len_max: usize, age_max: Duration) -> Self {
-        let (active_at, pushed_at, after_pause, waiting) = Default::default();
-        Self { len_max, age_max, idle_age: Duration::ZERO, active_at, pushed_at, after_pause, waiting, weight: 0 }
+        Self {
+            len_max,
+            age_max,
+            idle_age: Duration::ZERO,
+            active_at: Default::default(),
+            pushed_at: Default::default(),
+            after_pause: Default::default(),
+            waiting: Default::default(),
+            weight: 0,
+        }
     }
 
     /// Lets the changes of an idle Milvus wait this long.

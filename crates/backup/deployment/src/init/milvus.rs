@@ -48,7 +48,6 @@ pub(super) struct MilvusFiles<'a> {
 impl Milvus {
     /// A Milvus without a known release, whose files have not been looked at.
     pub(super) fn new(name: String, settings: MilvusSettings, overrides: Overrides) -> Self {
-        let (paths, copies) = Default::default();
         Self {
             name,
             version: None,
@@ -57,8 +56,8 @@ impl Milvus {
             host: None,
             queue_obstacle: None,
             skips_queue: false,
-            paths,
-            copies,
+            paths: Default::default(),
+            copies: Default::default(),
         }
     }
 

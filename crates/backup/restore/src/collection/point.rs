@@ -115,8 +115,18 @@ impl<'a> Reader<'a> {
         let is_behind = reading.catalog.replica().is_some_and(|replica| replica.has_unfinished_round());
         let warnings = warning.or(is_behind.then_some(Warning::CopyUnfinished)).into_iter().collect();
         let catalog = reading.catalog;
-        let (notes, is_before_drop, used_ids, new_database) = Default::default();
-        Ok(Self { archive, catalog, wanted, warnings, notes, partial, is_before_drop, used_ids, new_database, root })
+        Ok(Self {
+            archive,
+            catalog,
+            wanted,
+            warnings,
+            notes: Default::default(),
+            partial,
+            is_before_drop: Default::default(),
+            used_ids: Default::default(),
+            new_database: Default::default(),
+            root,
+        })
     }
 
     pub(super) fn warn(&mut self, collection: &CollectionName, warning: CollectionWarning) {

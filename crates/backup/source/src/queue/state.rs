@@ -102,7 +102,6 @@ pub struct Dropped;
 impl LogState {
     /// A log that continues at this mark.
     pub fn new(start: RowLogStart, mark: RowMark, kind: QueueKind) -> Self {
-        let (inserts, part, held, ticks, newest, transactions, rounds) = Default::default();
         let before_ms = mark.newest_ms;
         let was_cut_before_tick = false;
         Self {
@@ -113,17 +112,17 @@ impl LogState {
             is_withdrawn: false,
             start,
             mark,
-            inserts,
+            inserts: Default::default(),
             kind,
-            part,
+            part: Default::default(),
             before_ms,
-            held,
+            held: Default::default(),
             recent: BTreeMap::new(),
-            ticks,
-            newest,
+            ticks: Default::default(),
+            newest: Default::default(),
             was_cut_before_tick,
-            transactions,
-            rounds,
+            transactions: Default::default(),
+            rounds: Default::default(),
         }
     }
 

@@ -90,8 +90,14 @@ impl UsageCounter {
                 partitions.extend(collection.partitions.keys().map(|partition| (*partition, *id)));
             }
         }
-        let (collections, usage) = Default::default();
-        UsageCounter { prefix: objects_at.prefix(), referenced, names, partitions, collections, usage }
+        UsageCounter {
+            prefix: objects_at.prefix(),
+            referenced,
+            names,
+            partitions,
+            collections: Default::default(),
+            usage: Default::default(),
+        }
     }
 
     /// Counts an object.
@@ -156,9 +162,13 @@ impl UsageCounter {
     }
 
     fn collection(&mut self, id: CollectionId) -> &mut CollectionUsage {
-        self.collections.entry(id).or_insert_with(|| {
-            let (in_use, kinds, dropped, unreferenced) = Default::default();
-            CollectionUsage { id, name: self.names.get(&id).cloned(), in_use, kinds, dropped, unreferenced }
+        self.collections.entry(id).or_insert_with(|| CollectionUsage {
+            id,
+            name: self.names.get(&id).cloned(),
+            in_use: Default::default(),
+            kinds: Default::default(),
+            dropped: Default::default(),
+            unreferenced: Default::default(),
         })
     }
 }

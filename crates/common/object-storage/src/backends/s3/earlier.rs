@@ -67,8 +67,14 @@ impl EarlierState {
     /// A description of the invalid setting or secret.
     pub(crate) fn new(config: &BucketConfig, bucket: &str, at: SystemTime) -> Result<Self, StoreError> {
         let client = Client::new(config, bucket, &crate::credentials::read_environment())?;
-        let (known, lacks_versions) = Default::default();
-        Ok(Self { client, bucket: bucket.to_owned(), at, attempts: Attempts::of(config), known, lacks_versions })
+        Ok(Self {
+            client,
+            bucket: bucket.to_owned(),
+            at,
+            attempts: Attempts::of(config),
+            known: Default::default(),
+            lacks_versions: Default::default(),
+        })
     }
 
     /// Refuses a bucket that never kept versions. Whoever may not ask for this setting may still read versions.

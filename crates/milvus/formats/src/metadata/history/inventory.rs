@@ -47,8 +47,14 @@ struct Before {
 
 impl Inventory {
     pub(super) fn new(roots: Roots) -> Self {
-        let (items, segments, grantees, drops, tasks) = Default::default();
-        Self { roots, items, segments, grantees, drops, tasks }
+        Self {
+            roots,
+            items: Default::default(),
+            segments: Default::default(),
+            grantees: Default::default(),
+            drops: Default::default(),
+            tasks: Default::default(),
+        }
     }
 
     pub(super) fn is_at(&self, roots: &Roots) -> bool {

@@ -291,8 +291,15 @@ async fn inspect_collection(
         key_scan::detect_generated_keys(source, key, &mut seen, &segments).await?;
     }
     let memory = pick.memory.unwrap_or(KEY_SCAN_LEN_MAX).max(1);
-    let (bad_deletes, counted) = Default::default();
-    let mut found = FoundCollection { seen, segments, unsupported: folders, bad_deletes, foreign, memory, counted };
+    let mut found = FoundCollection {
+        seen,
+        segments,
+        unsupported: folders,
+        bad_deletes: Default::default(),
+        foreign,
+        memory,
+        counted: Default::default(),
+    };
     if let Some(chosen) = &pick.segments {
         for segment in &mut found.segments {
             let deletes_only = segment.verdict == Verdict::Deletes;
