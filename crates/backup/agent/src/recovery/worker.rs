@@ -181,7 +181,7 @@ impl Worker {
             Some((point, plan)) => {
                 let mut collections = Expected::of_plan(plan);
                 if point.is_partial {
-                    for loss in &plan.not_restored {
+                    for loss in plan.not_restored.iter() {
                         let Loss::Objects(incomplete) = loss else { continue };
                         collections.retain(|collection| collection.name.to_string() != incomplete.name);
                         verified.failed.push(incomplete.to_string());
