@@ -12,24 +12,24 @@ use eyrie_tests::store::bounded;
 use rustix::process::{Pid, Signal, kill_process};
 
 /// The time for one command.
-pub(super) const LIMIT: Duration = Duration::from_secs(240);
+pub(crate) const LIMIT: Duration = Duration::from_secs(240);
 
 /// The working directory of `init`. The agent that was started there is killed with it.
-pub(super) struct Machine {
-    pub(super) place: Place,
-    pub(super) dir: tempfile::TempDir,
+pub(crate) struct Machine {
+    pub(crate) place: Place,
+    pub(crate) dir: tempfile::TempDir,
 }
 
 impl Machine {
     /// Starts a Milvus with an embedded etcd and local storage, in the folder `milvus`.
-    pub(super) fn start_milvus(&self) -> Result<Milvus> {
+    pub(crate) fn start_milvus(&self) -> Result<Milvus> {
         let data = format!("ETCD_DATA_DIR={}", self.path("milvus/etcd").display());
         let variables = ["ETCD_USE_EMBED=true", data.as_str()];
         Milvus::start_tuned(&self.path("milvus"), &self.place, "127.0.0.1:2379", Storage::Folder, &variables)
     }
 
     /// Runs `eyrie backup`, which must end with `code`. Returns what it printed.
-    pub(super) fn backup(&self, line: &str, code: i32) -> Result<String> {
+    pub(crate) fn backup(&self, line: &str, code: i32) -> Result<String> {
         let mut command = self.place.command(&Program::under_test()?.serve[0]);
         command.arg("backup").args(line.split(' ')).current_dir(self.dir.path());
         let output = bounded(command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()), LIMIT)?;
@@ -38,12 +38,12 @@ impl Machine {
         Ok(printed)
     }
 
-    pub(super) fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
     /// The processes whose working directory is the agent's folder.
-    pub(super) fn agents(&self) -> Vec<Pid> {
+    pub(crate) fn agents(&self) -> Vec<Pid> {
         let is_agent =
             |process: &Path| process.join("cwd").read_link().is_ok_and(|cwd| cwd == self.path("eyrie-backup"));
         let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
@@ -51,7 +51,7 @@ impl Machine {
         agents.filter_map(|process| Pid::from_raw(process.file_name().to_str()?.parse().ok()?)).collect()
     }
 
-    pub(super) fn end_agent(&self) -> Result<()> {
+    pub(crate) fn end_agent(&self) -> Result<()> {
         let agent = *self.agents().first().context("no agent runs")?;
         ensure!(self.stop_agents(Signal::TERM), "the agent does not end");
 
