@@ -11,7 +11,7 @@ use eyrie_api::pb::{AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, A
 use eyrie_archive::config::{Config, SourceSection, TailSection};
 use eyrie_archive::progress::{Event, Reporter};
 use eyrie_archive::unguarded::catalog::OpenOptions;
-use eyrie_archive::{Archive, unguarded};
+use eyrie_archive::unguarded;
 use eyrie_capture::snapshot::BackupJob;
 use eyrie_capture::tail::resume;
 use eyrie_capture::tail::run::RunSummary;

@@ -6,7 +6,7 @@ use eyrie_archive::change::{Event, RevisionChanges};
 use eyrie_archive::config::TailSection;
 use eyrie_archive::limits::IDLE_AGE_MS;
 use eyrie_archive::unguarded::catalog::OpenOptions;
-use eyrie_archive::{Archive, unguarded};
+use eyrie_archive::unguarded;
 use eyrie_basics::UnixMillis;
 use eyrie_capture::limits::FILES_AFTER_PAUSE;
 use eyrie_capture::maintenance::replica::Copier;

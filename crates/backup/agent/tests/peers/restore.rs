@@ -141,7 +141,7 @@ async fn a_point_is_held_from_its_plan_until_the_command_releases_it() {
     prepare(&open_without_keys(&bucket), request.clone(), Clearance::PrivateTargets, &Reporter::none()).await.unwrap();
     assert_eq!(contents(&bucket).await, before, "a dry run holds nothing");
 
-    let archive = eyrie_archive::unguarded::holding_at_once(open_without_keys(&bucket));
+    let archive = open_without_keys(&bucket).holding_at_once();
     let prepared = prepare(&archive, request, Clearance::PrivateTargets, &Reporter::none()).await.unwrap();
     assert!(bucket.has_any(&format!("readers/1-{}-", prepared.plan().revision)).await.unwrap());
     prepared.check_point().await.unwrap();

@@ -2,7 +2,7 @@
 //! guarantee a single writer.
 
 use eyrie_archive::unguarded::catalog::{OpenOptions, Writer};
-use eyrie_archive::{Archive, ErrorKind, unguarded};
+use eyrie_archive::{ErrorKind, unguarded};
 use eyrie_capture::maintenance::expire::Survey;
 use eyrie_catalog::Policy;
 use eyrie_object_storage::bucket::{Action, Bucket};

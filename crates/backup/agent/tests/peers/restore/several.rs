@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use eyrie_archive::{Archive, ErrorKind, unguarded};
+use eyrie_archive::{ErrorKind, unguarded};
 use eyrie_capture::snapshot::BackupJob;
 use eyrie_catalog::{Archived, Catalog};
 use eyrie_object_storage::bucket::Bucket;
