@@ -54,7 +54,7 @@ const RESTORE_ORDER: &[&[&str]] = &[
 ];
 const AGENT_ORDER: &[&[&str]] = &[
     &["lib"],
-    &["recovery"],
+    &["init", "recovery"],
     &["doctor"],
     &[
         "alarm_watch",

@@ -13,7 +13,7 @@
 //! Each line uses only those below it:
 //!
 //! ```text
-//! recovery           the tasks of `eyrie recover`
+//! init, recovery     the rules of `eyrie init`; the tasks of `eyrie recover`
 //! doctor             diagnoses a cluster
 //! all other files    the agent
 //! drill              proves that the archive can be restored
@@ -35,6 +35,7 @@ mod error;
 mod flushes;
 mod grant_keeper;
 mod http;
+pub mod init;
 mod job_history;
 mod jobs;
 pub mod limits;

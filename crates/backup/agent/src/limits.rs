@@ -99,3 +99,6 @@ pub(crate) const GRANTS_NAMES_AGE_MAX: Duration = Duration::from_secs(25);
 /// How far apart the times are that a backup records after its store is lost: the change log and the row log each end
 /// with their own last contact, and each is recorded every few seconds.
 pub(crate) const RECOVERY_LAST_RECORDS_MS: u64 = 6000;
+
+/// Time that `init` allows for a connection, and for the agent's response. It runs where the agent runs, so both are near.
+pub const INIT_CONNECTION_LIMIT: Duration = Duration::from_secs(10);

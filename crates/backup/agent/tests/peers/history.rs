@@ -7,9 +7,9 @@ mod slow_member;
 
 use std::time::Duration;
 
+use eyrie_archive::unguarded;
 use eyrie_archive::unguarded::catalog::OpenOptions;
 use eyrie_archive::unguarded::index::read_index;
-use eyrie_archive::unguarded;
 use eyrie_capture::tail::run::Until;
 use eyrie_catalog::record::GapCause;
 use eyrie_catalog::{Catalog, PointInTime, RestoreRequest, Scope};

@@ -2,8 +2,8 @@
 //! writer does not.
 
 use eyrie_archive::limits::STILL_HERE_EVERY;
-use eyrie_archive::unguarded::catalog::{OpenOptions, Writer};
 use eyrie_archive::unguarded;
+use eyrie_archive::unguarded::catalog::{OpenOptions, Writer};
 use eyrie_capture::maintenance::keys::{self, KeyChange};
 use eyrie_catalog::record::{Opened, Source, WriterTookOver};
 use eyrie_catalog::{RecordBody, WriterId};

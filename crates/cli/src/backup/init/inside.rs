@@ -4,32 +4,27 @@ use std::fs::File;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
 use std::path::PathBuf;
-use std::time::Duration;
 
+use eyrie_agent::init::archive::CA_FILE;
+use eyrie_agent::init::{Checks, Findings, run_checks};
+use eyrie_agent::limits::INIT_CONNECTION_LIMIT;
 use eyrie_archive::config::Config;
 use eyrie_archive::scratch::{create_temporary, nameless};
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_deployment::Output;
 use eyrie_deployment::init::config::IDENTITY;
-use eyrie_deployment::init::{AgentFiles, Locations, Secrets, Site};
+use eyrie_deployment::init::{AgentFiles, Secrets, Site};
 use eyrie_deployment::recover::task::Rehearsed;
-use eyrie_deployment::settings::RunningSettings;
 use eyrie_object_storage::crypto::Identities;
-use eyrie_restore::live::ApiState;
 use eyrie_text::command_name;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::archive::CA_FILE;
-use super::checks::run_checks;
 use super::invalid;
 use crate::backup::settings::open_archive;
 use crate::backup::{DONE, Exit, refused};
 use crate::output::out;
-
-/// Time for a connection, and for the agent's response. Both are near.
-pub(super) const CONNECTION_LIMIT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, clap::ValueEnum)]
 pub(super) enum Step {
@@ -39,21 +34,6 @@ pub(super) enum Step {
     Status,
     /// Plans a recovery of a Milvus without containers.
     Rehearse,
-}
-
-/// What the checks include.
-#[derive(Clone, Copy, Default, Serialize, Deserialize)]
-pub(super) struct Checks {
-    /// The checks run beside the running agent, with its configuration.
-    pub(super) in_agent: bool,
-    /// Each receiver of notices gets a test.
-    pub(super) tests_notices: bool,
-    /// The checks end early if Milvus's store names another kind of queue than the configuration.
-    #[serde(default)]
-    pub(super) stops_at_other_queue: bool,
-    /// The checks end early if the running Milvus reports another bucket or root path than the configuration.
-    #[serde(default)]
-    pub(super) stops_at_other_names: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -70,47 +50,6 @@ struct Request {
 enum Response<T> {
     Done(T),
     Failed { what: String, next: String },
-}
-
-/// The result of the checks.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Findings {
-    pub(super) collections: u64,
-    /// Whether etcd did not respond, so that `collections` says nothing.
-    #[serde(default)]
-    pub(super) is_etcd_down: bool,
-    /// The archive's address and server.
-    pub(super) archive: String,
-    pub(super) is_created: bool,
-    pub(super) has_backups: bool,
-    pub(super) is_being_written: bool,
-    /// The archive's current recipients.
-    pub(super) recipients: Vec<String>,
-    /// How long the broker lets the agent be away, unless a warning says that.
-    #[serde(default)]
-    pub(super) retention: Option<String>,
-    /// The `mq.type` in Milvus's store, which overrides its files and variables.
-    #[serde(default)]
-    pub(super) stored_queue: Option<String>,
-    /// Whether the checks have ended early, because the configuration has another one.
-    #[serde(default)]
-    pub(super) has_other_queue: bool,
-    /// The settings, as `NAME=VALUE`, because of which the checks have ended early.
-    #[serde(default)]
-    pub(super) other_names: Vec<String>,
-    /// Why Pulsar cannot be read. A new agent then goes without it.
-    #[serde(default)]
-    pub(super) unreadable_queue: Option<String>,
-    /// What Milvus's API has said; `None` if it was not asked.
-    #[serde(default)]
-    pub(super) api: Option<ApiState>,
-    /// The settings with which Milvus has started, if it reports them.
-    #[serde(default)]
-    pub(super) running: Option<RunningSettings>,
-    /// The locations of the checked configuration.
-    #[serde(default)]
-    pub(super) locations: Locations,
-    pub(super) warnings: Vec<String>,
 }
 
 /// Runs the checks in the running agent's container, or in a temporary one.
@@ -219,8 +158,8 @@ fn read_status(config: &Config) -> std::io::Result<Value> {
     if address.ip().is_unspecified() {
         address.set_ip(Ipv4Addr::LOCALHOST.into());
     }
-    let mut stream = TcpStream::connect_timeout(&address, CONNECTION_LIMIT)?;
-    stream.set_read_timeout(Some(CONNECTION_LIMIT))?;
+    let mut stream = TcpStream::connect_timeout(&address, INIT_CONNECTION_LIMIT)?;
+    stream.set_read_timeout(Some(INIT_CONNECTION_LIMIT))?;
     stream.write_all(format!("GET /status HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes())?;
     let mut response = String::new();
     stream.read_to_string(&mut response)?;

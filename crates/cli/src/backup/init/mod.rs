@@ -3,35 +3,32 @@
 //! Only the agent's place can reach Milvus's etcd and buckets, so this command calls itself there ([`inside`]).
 
 mod access;
-mod archive;
-mod checks;
 mod facts;
 mod inside;
-mod keys;
-mod plan;
+mod key_flags;
 mod prepare;
 mod rehearsal;
 mod report;
-mod untested;
 mod verify;
 mod workers;
 
 use std::path::{Path, PathBuf};
 
+pub(super) use eyrie_agent::init::keys::KEY_FILE;
+use eyrie_agent::init::{archive, invalid};
 use eyrie_deployment::compose::Compose;
 use eyrie_deployment::init::config::Archive;
 use eyrie_deployment::init::{Choices, ComposeSite, HostSite, KubernetesSite, Record, Site};
 use eyrie_deployment::kubernetes::{Installation, ReleaseName};
 use eyrie_deployment::limits::WORKERS_MAX;
 use eyrie_deployment::settings::Overrides;
-use eyrie_deployment::{Error, ErrorKind, Result};
+use eyrie_deployment::{ErrorKind, Result};
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl};
 
 use self::access::AccessFlags;
 pub(super) use self::access::ask_hidden;
 use self::inside::Step;
-pub(super) use self::keys::KEY_FILE;
-use self::keys::KeyFlags;
+use self::key_flags::KeyFlags;
 use self::prepare::Prepared;
 use self::verify::Start;
 use super::{DONE, Exit, FAILED, failed, refused};
@@ -244,8 +241,4 @@ impl Init {
 /// The project of `--compose` or `--container`.
 pub(super) fn find_project(files: &[PathBuf], container: Option<&str>) -> Result<Compose> {
     container.map_or_else(|| Compose::find(files), Compose::of_container)
-}
-
-fn invalid(cause: impl Into<String>, next: impl Into<String>) -> Error {
-    Error::new(ErrorKind::Unsupported, cause).advise(next)
 }

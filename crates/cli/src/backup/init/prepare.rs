@@ -1,5 +1,7 @@
 //! Decides which files the agent gets, and tests them before anything is installed.
 
+use eyrie_agent::init::plan::{self, Plan, Situation};
+use eyrie_agent::init::{Checks, Findings, archive, invalid, keys};
 use eyrie_deployment::Result;
 use eyrie_deployment::init::config::{Access, Archive, Keys, agent_files};
 use eyrie_deployment::init::{
@@ -10,9 +12,7 @@ use eyrie_restore::live::ApiState;
 use eyrie_text::printable;
 
 use super::access::{LOGIN_ADVICE, ask_login, first_login};
-use super::inside::{self, Checks, Findings};
-use super::plan::{self, Plan, Situation};
-use super::{Init, archive, facts, invalid, keys, report};
+use super::{Init, facts, inside, report};
 
 /// What is known before anything is installed.
 pub(super) struct Prepared {
@@ -117,7 +117,8 @@ impl Init {
     /// The files for `--print`, and where their private key is.
     pub(super) fn draft_files(&self, site: &dyn Site, archive: &Archive) -> Result<(AgentFiles, String)> {
         let installed = site.read_files()?;
-        let (keys, advice) = self.keys.choose(self.keys.read()?, &installed, &[])?;
+        let key_choice = self.keys.to_choice();
+        let (keys, advice) = key_choice.choose(key_choice.read()?, &installed, &[])?;
         let access = self.access.choose(site.milvus(), &installed, self.access.read_login(site.milvus())?)?;
         let mut draft = Draft { access, ..Draft::new(site, archive, &installed) };
         draft.guess_login();
@@ -128,7 +129,8 @@ impl Init {
     pub(super) fn prepare(&self, assignments: &[String]) -> Result<Prepared> {
         let overrides = &Overrides::parse(assignments)?;
         let (site, archive) = self.find(overrides)?;
-        let given = self.keys.read()?;
+        let key_choice = self.keys.to_choice();
+        let given = key_choice.read()?;
         let described = report::describe(site.milvus());
 
         let installed = site.read_files()?;
@@ -163,7 +165,7 @@ impl Init {
             let advice = "Warning: the installed eyrie.yaml has no `recipients`, so the backup is NOT ENCRYPTED.";
             (Keys::default(), advice.to_owned())
         } else {
-            self.keys.choose(given, &installed, &findings.recipients)?
+            key_choice.choose(given, &installed, &findings.recipients)?
         };
 
         draft.milvus.queue_obstacle = draft.milvus.queue_obstacle.take().or_else(|| findings.unreadable_queue.clone());

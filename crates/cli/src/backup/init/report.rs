@@ -1,5 +1,6 @@
 //! What `init` tells the user.
 
+use eyrie_agent::init::Findings;
 use eyrie_deployment::init::config::{IDENTITY, first_policy};
 use eyrie_deployment::init::{Milvus, parse_config};
 use eyrie_deployment::settings::{Queue, Storage};
@@ -8,7 +9,6 @@ use eyrie_text::{command, command_name, plural, printable};
 
 use super::access::LOGIN_ADVICE;
 use super::facts;
-use super::inside::Findings;
 use super::prepare::Prepared;
 use super::rehearsal::Rehearsal;
 use super::verify::Outcome;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use eyrie_api::listener::Listener;
-use eyrie_archive::unguarded::index::read_index;
 use eyrie_archive::unguarded;
+use eyrie_archive::unguarded::index::read_index;
 use eyrie_catalog::limits::INDEX_PART_LINES;
 use eyrie_catalog::{Entry, HashKind, Line, SourcePath, names};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl, RetryConfig, SecretSource, crc32c_append};

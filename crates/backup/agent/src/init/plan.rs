@@ -3,30 +3,34 @@
 use eyrie_deployment::Result;
 use eyrie_deployment::init::AgentState;
 
-use super::inside::Findings;
-use super::invalid;
+use super::{Findings, invalid};
 
 /// The installed agent, and what the user has asked for.
-pub(super) struct Situation {
-    pub(super) state: AgentState,
+#[derive(Debug)]
+pub struct Situation {
+    pub state: AgentState,
     /// The agent's configuration exists, and is not to be replaced.
-    pub(super) keeps_files: bool,
+    pub keeps_files: bool,
     /// The existing configuration names the requested archive.
-    pub(super) is_same_archive: bool,
+    pub is_same_archive: bool,
     /// The user says that the archive belongs to this Milvus.
-    pub(super) is_confirmed: bool,
+    pub is_confirmed: bool,
 }
 
+/// What `init` does with the agent.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Plan {
-    pub(super) installs: bool,
-    pub(super) starts: bool,
+pub struct Plan {
+    pub installs: bool,
+    pub starts: bool,
     /// The archive has what Milvus has lost, so the agent stays stopped.
-    pub(super) awaits_recovery: bool,
+    pub awaits_recovery: bool,
 }
 
 /// An agent that starts on the backups of another Milvus would let them expire, so that takes a confirmation.
-pub(super) fn decide(situation: &Situation, findings: &Findings) -> Result<Plan> {
+///
+/// # Errors
+/// The archive has another writer, or backups that the user has not confirmed.
+pub fn decide(situation: &Situation, findings: &Findings) -> Result<Plan> {
     let is_active = !matches!(situation.state, AgentState::Absent | AgentState::Stopped);
     let installs = situation.state == AgentState::Absent || !situation.keeps_files;
     // its cause may be gone, since the checks have passed

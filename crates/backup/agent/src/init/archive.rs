@@ -11,13 +11,16 @@ use eyrie_object_storage::bucket::{BucketConfig, BucketUrl, Secret, SecretSource
 use super::invalid;
 
 /// The name of the file with the CA of the archive's server.
-pub(super) const CA_FILE: &str = "archive-ca";
+pub const CA_FILE: &str = "archive-ca";
 
 const HOW_TO_NAME: &str = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and also AWS_ENDPOINT_URL unless the \
                            server is AWS. Or pass --archive-config FILE (docs/buckets.md)";
 
 /// Completes an address without settings: from the user's variables, or else with Milvus's own server.
-pub(super) fn find_server(
+///
+/// # Errors
+/// There are no lasting credentials for the address.
+pub fn find_server(
     bucket: &mut BucketConfig,
     milvus: &Storage,
     variable: impl Fn(&str) -> Option<String>,
@@ -61,7 +64,10 @@ pub(super) fn find_server(
 }
 
 /// Reads the secrets, and names them as files in `folder`. With `is_of_user`, also the CA's file is on this machine.
-pub(super) fn for_agent(mut bucket: BucketConfig, folder: &Path, is_of_user: bool) -> Result<Archive> {
+///
+/// # Errors
+/// A secret cannot be read.
+pub fn for_agent(mut bucket: BucketConfig, folder: &Path, is_of_user: bool) -> Result<Archive> {
     let wrong = |cause: String| invalid(cause, "correct --archive-config");
     let mut secrets = Secrets::new();
     for (name, source) in [
@@ -89,13 +95,14 @@ pub(super) fn for_agent(mut bucket: BucketConfig, folder: &Path, is_of_user: boo
 }
 
 /// Whether this text of an `eyrie.yaml` names the same address on the same server.
-pub(super) fn is_in(archive: &Archive, config: &str) -> bool {
+pub fn is_in(archive: &Archive, config: &str) -> bool {
     let wanted = yaml_serde::to_string(&archive.section).ok().and_then(|text| eyrie_text::yaml::parse(&text).ok());
     let place = |bucket: BucketConfig| (bucket.url, bucket.endpoint);
     archive_of(config).is_some_and(|installed| Some(place(installed)) == wanted.map(place))
 }
 
-pub(super) fn another_is_installed(config: &str) -> Error {
+/// The refusal to change the archive of the installed `config` without `--replace`.
+pub fn another_is_installed(config: &str) -> Error {
     let cause = match archive_of(config) {
         Some(BucketConfig { url, endpoint: Some(endpoint), .. }) => {
             format!("the installed agent uses another archive, {url} at {endpoint}")

@@ -12,25 +12,25 @@ use eyrie_text::command_name;
 use super::invalid;
 
 /// The key file, in the working directory.
-pub(in crate::backup) const KEY_FILE: &str = "eyrie-backup.key";
+pub const KEY_FILE: &str = "eyrie-backup.key";
 
-#[derive(clap::Args)]
-pub(super) struct KeyFlags {
-    /// File with the private key; it is created for a new archive. The agent gets a copy for its drills
-    /// [default: eyrie-backup.key]
-    #[arg(long, value_name = "FILE")]
-    identity: Option<PathBuf>,
-    /// Encrypt for this public key, and give the agent no private key; the agent then cannot run drills. May be
-    /// repeated
-    #[arg(long, value_name = "age1...", conflicts_with = "identity")]
-    recipient: Vec<String>,
+/// The keys that the user has named.
+#[derive(Debug)]
+pub struct KeyChoice {
+    /// The file with the private key; [`KEY_FILE`] if `None`.
+    pub identity: Option<PathBuf>,
+    /// Public keys. With any, the agent gets no private key.
+    pub recipients: Vec<String>,
 }
 
-impl KeyFlags {
+impl KeyChoice {
     /// The keys of `--recipient`, or those in the key file if that exists.
-    pub(super) fn read(&self) -> Result<Option<Keys>> {
-        if !self.recipient.is_empty() {
-            let recipients = Recipients::parse(self.recipient.iter().map(String::as_str))
+    ///
+    /// # Errors
+    /// A key is not valid.
+    pub fn read(&self) -> Result<Option<Keys>> {
+        if !self.recipients.is_empty() {
+            let recipients = Recipients::parse(self.recipients.iter().map(String::as_str))
                 .map_err(|error| invalid(error.cause, "correct --recipient"))?;
             return Ok(Some(Keys { recipients: recipients.texts(), identity: None }));
         }
@@ -38,12 +38,10 @@ impl KeyFlags {
     }
 
     /// Returns the keys, and what the user must know about them. `of_archive` are the recipients of its newest files.
-    pub(super) fn choose(
-        &self,
-        given: Option<Keys>,
-        installed: &AgentFiles,
-        of_archive: &[String],
-    ) -> Result<(Keys, String)> {
+    ///
+    /// # Errors
+    /// The keys are not those of the archive or of the installed agent.
+    pub fn choose(&self, given: Option<Keys>, installed: &AgentFiles, of_archive: &[String]) -> Result<(Keys, String)> {
         let fixed = if of_archive.is_empty() { configured(&installed.config) } else { of_archive.to_vec() };
         let of_agent = installed.secrets.get(IDENTITY).map(|text| parse(text)).transpose()?;
 
@@ -102,7 +100,7 @@ impl KeyFlags {
 }
 
 /// The recipients in the text of an `eyrie.yaml`.
-pub(super) fn configured(config: &str) -> Vec<String> {
+pub fn configured(config: &str) -> Vec<String> {
     yaml_serde::from_value(parse_config(config)["recipients"].clone()).unwrap_or_default()
 }
 
@@ -150,19 +148,19 @@ fn parse(text: &str) -> Result<Keys> {
 mod tests {
     use super::*;
 
-    fn flags(folder: &Path, name: &str) -> KeyFlags {
-        KeyFlags { identity: Some(folder.join(name)), recipient: Vec::new() }
+    fn name_file(folder: &Path, name: &str) -> KeyChoice {
+        KeyChoice { identity: Some(folder.join(name)), recipients: Vec::new() }
     }
 
-    fn choose(flags: &KeyFlags, installed: &AgentFiles, of_archive: &[String]) -> Result<Keys> {
-        flags.choose(flags.read()?, installed, of_archive).map(|(keys, _)| keys)
+    fn choose(choice: &KeyChoice, installed: &AgentFiles, of_archive: &[String]) -> Result<Keys> {
+        choice.choose(choice.read()?, installed, of_archive).map(|(keys, _)| keys)
     }
 
     #[test]
     fn a_key_is_made_only_for_a_new_archive() {
         let folder = tempfile::tempdir().unwrap();
-        let first = flags(folder.path(), "a");
-        let second = flags(folder.path(), "b");
+        let first = name_file(folder.path(), "a");
+        let second = name_file(folder.path(), "b");
         let nothing = AgentFiles::default();
         let made = choose(&first, &nothing, &[]).unwrap();
         assert!(made.identity.is_some() && choose(&first, &nothing, &[]).unwrap().identity == made.identity);
@@ -180,11 +178,11 @@ mod tests {
     #[test]
     fn the_agents_private_key_is_never_dropped() {
         let folder = tempfile::tempdir().unwrap();
-        let made = choose(&flags(folder.path(), "a"), &AgentFiles::default(), &[]).unwrap();
+        let made = choose(&name_file(folder.path(), "a"), &AgentFiles::default(), &[]).unwrap();
         let secrets = [(IDENTITY.to_owned(), made.identity.clone().unwrap())].into();
         let installed = AgentFiles { config: String::new(), secrets };
 
-        let other = flags(folder.path(), "b");
+        let other = name_file(folder.path(), "b");
         assert!(choose(&other, &installed, &[]).unwrap().identity == made.identity);
         choose(&other, &AgentFiles::default(), &[]).unwrap();
         assert!(choose(&other, &installed, &[]).is_err());

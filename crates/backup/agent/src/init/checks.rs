@@ -2,8 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use eyrie_agent::assessment::{SharedPlace, is_same_server};
-use eyrie_agent::{Followed, locate, send_test_notice};
 use eyrie_archive::config::{Config, MilvusSection, QueueConfig};
 use eyrie_archive::traces::find_use;
 use eyrie_archive::{Error, ErrorKind, Result};
@@ -14,15 +12,22 @@ use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_restore::live::{ApiState, RunningMilvus};
 use eyrie_source::etcd::Source;
 
-use super::inside::{CONNECTION_LIMIT, Checks, Findings};
 use super::untested::warn_of_parts;
+use super::{Checks, Findings};
+use crate::assessment::{SharedPlace, is_same_server};
+use crate::limits::INIT_CONNECTION_LIMIT;
+use crate::{Followed, locate, send_test_notice};
 
 /// Attempts of a request to a bucket. A wrong address should be reported in seconds.
 const ATTEMPTS: u32 = 3;
 /// Pause between two requests to a Milvus that does not work yet.
 const API_PAUSE: Duration = Duration::from_secs(2);
 
-pub(super) async fn run_checks(config: &Config, checks: Checks) -> Result<Findings> {
+/// Tests etcd, objects, queue and archive, and creates the archive's bucket.
+///
+/// # Errors
+/// A part cannot be reached, or does not fit the configuration.
+pub async fn run_checks(config: &Config, checks: Checks) -> Result<Findings> {
     let Some(milvus) = &config.milvus else {
         return Err(wrong(
             "the installed eyrie.yaml has no section `milvus`, so no rows are archived",
@@ -134,7 +139,7 @@ async fn check_api(milvus: &MilvusSection) -> ApiState {
     let began = Instant::now();
     loop {
         match RunningMilvus(milvus).check_api().await {
-            ApiState::Failed(_) if began.elapsed() < CONNECTION_LIMIT => tokio::time::sleep(API_PAUSE).await,
+            ApiState::Failed(_) if began.elapsed() < INIT_CONNECTION_LIMIT => tokio::time::sleep(API_PAUSE).await,
             _ if milvus.address.is_none() => return ApiState::Down("`milvus.address` is not set".to_owned()),
             state => return state,
         }
@@ -152,7 +157,8 @@ async fn check_notices(config: &Config) -> Result<()> {
 }
 
 fn open(mut settings: BucketConfig) -> Result<Bucket> {
-    (settings.retry.attempts, settings.timeout_secs) = (ATTEMPTS, CONNECTION_LIMIT.as_secs());
+    settings.retry.attempts = ATTEMPTS;
+    settings.timeout_secs = INIT_CONNECTION_LIMIT.as_secs();
     Ok(Bucket::open(&settings)?)
 }
 
