@@ -3,12 +3,13 @@
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use eyrie_test_support::process::Process;
 use eyrie_test_support::{assert_says, phrase, says};
 use eyrie_tests::backup::{run_concurrently, value};
 use eyrie_tests::files::files;
@@ -34,9 +35,6 @@ struct World {
     agent_port: u16,
     console_port: u16,
 }
-
-/// Killed when dropped.
-struct Process(Child);
 
 #[test]
 fn dead_source_is_one_alarm_and_is_logged_with_time() -> Result<()> {
@@ -403,7 +401,7 @@ impl World {
 
     fn spawn(&self, words: &[&str]) -> Result<Process> {
         let log = fs::File::options().create(true).append(true).open(self.milvus.path("log"))?;
-        Ok(Process(self.command(words)?.stdout(log.try_clone()?).stderr(log).spawn()?))
+        Ok(Process::from(self.command(words)?.stdout(log.try_clone()?).stderr(log).spawn()?))
     }
 
     /// Exit code and output of the program.
@@ -493,13 +491,6 @@ impl World {
         let log = fs::read_to_string(self.milvus.path("log")).unwrap_or_default();
         ensure!(is_reached, "{what}: not within {TIMEOUT:?}\n{}\n{log}", self.overview());
         Ok(())
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
     }
 }
 

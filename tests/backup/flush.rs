@@ -3,13 +3,13 @@
 mod real_milvus;
 
 use std::fs;
-use std::process::Child;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use eyrie_api::milvus as pb;
 use eyrie_api::milvus::milvus_service_server::{MilvusService, MilvusServiceServer};
+use eyrie_test_support::process::Process;
 use eyrie_test_support::{assert_says, says};
 use eyrie_tests::backup::value;
 use eyrie_tests::place::{Place, wait_until};
@@ -44,9 +44,6 @@ struct ApiState {
     flushed: Vec<String>,
 }
 
-/// Killed when dropped.
-struct Process(Child);
-
 #[test]
 fn take_waits_for_the_rate_limit_and_for_every_checkpoint() -> Result<()> {
     let world = World::start("")?;
@@ -57,7 +54,7 @@ fn take_waits_for_the_rate_limit_and_for_every_checkpoint() -> Result<()> {
     world.set_checkpoint(1, CLOCK_MS)?;
 
     std::thread::sleep(Duration::from_secs(3));
-    ensure!(take.0.try_wait()?.is_none(), "`idle` may still have deletes:\n{}", world.log());
+    ensure!(take.try_wait()?.is_none(), "`idle` may still have deletes:\n{}", world.log());
     world.milvus.flush(4)?;
     world.set_checkpoint(2, CLOCK_MS + 10_000)?;
     let revision = world.milvus.store.revision()?;
@@ -177,12 +174,12 @@ impl World {
         let log = fs::File::create(self.milvus.path("log"))?;
         let mut command = self.milvus.eyrie.program(program, words)?;
         command.args(["--config", "eyrie.yaml"]).current_dir(self.milvus.path(""));
-        Ok(Process(command.stdout(log.try_clone()?).stderr(log).spawn()?))
+        Ok(Process::from(command.stdout(log.try_clone()?).stderr(log).spawn()?))
     }
 
     fn exit_code(&self, process: &mut Process) -> Result<i32> {
-        self.until("the exit", || matches!(process.0.try_wait(), Ok(Some(_))))?;
-        process.0.wait()?.code().context("an exit code")
+        self.until("the exit", || matches!(process.try_wait(), Ok(Some(_))))?;
+        process.wait()?.code().context("an exit code")
     }
 
     fn page(&self, name: &str) -> String {
@@ -242,12 +239,5 @@ impl MilvusService for Api {
         // Milvus saves its clock ahead
         let coll_flush_ts = names.into_iter().map(|name| (name, (CLOCK_MS - 2000) << 18)).collect();
         Ok(Response::new(pb::FlushResponse { coll_flush_ts, ..Default::default() }))
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
     }
 }

@@ -2,10 +2,11 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::process::Process;
 use eyrie_test_support::{assert_says, says};
 use eyrie_tests::small_milvus::{FLUSHED, PAUSE, SmallMilvus, log_name};
 use rustix::process::{Pid, Signal, kill_process};
@@ -333,13 +334,13 @@ fn the_advice_after_a_damaged_change_log_works_as_printed() -> Result<()> {
 }
 
 /// A `tail` process; killed on drop.
-struct RunningTail(Child);
+struct RunningTail(Process);
 
 impl RunningTail {
     /// Returns when it is the archive's writer.
     fn start(milvus: &SmallMilvus) -> Result<Self> {
         let mut command = milvus.eyrie.command(&["tail", "--config", "eyrie.yaml"])?;
-        let tail = Self(command.current_dir(milvus.path("")).stdout(Stdio::null()).spawn()?);
+        let tail = Self(command.current_dir(milvus.path("")).stdout(Stdio::null()).spawn()?.into());
         let writer = format!(":{}:", tail.0.id());
         wait_until("the tail is the writer", || newest_record(milvus, &writer).is_ok())?;
         Ok(tail)
@@ -359,13 +360,6 @@ impl RunningTail {
         wait_until("the tail copies a new object", || object.exists())?;
         ensure!(self.0.try_wait()?.is_none(), "the tail has ended");
         Ok(())
-    }
-}
-
-impl Drop for RunningTail {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
     }
 }
 

@@ -4,10 +4,11 @@ mod kills;
 
 use std::fs;
 use std::net::TcpListener;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::process::Process;
 use eyrie_test_support::{assert_says, says};
 use eyrie_tests::backup::value;
 use eyrie_tests::files::files;
@@ -138,13 +139,13 @@ fn a_silent_replica_raises_an_alarm_and_delays_no_other() -> Result<()> {
 }
 
 /// An agent; killed on drop.
-pub(crate) struct Agent(Child);
+pub(crate) struct Agent(Process);
 
 impl Agent {
     pub(crate) fn start(milvus: &SmallMilvus) -> Result<Self> {
         let log = fs::File::create(milvus.path("agent.log"))?;
         let mut command = milvus.eyrie.agent(&["--config", "eyrie.yaml"])?;
-        Ok(Self(command.current_dir(milvus.path("")).stdout(Stdio::null()).stderr(log).spawn()?))
+        Ok(Self(command.current_dir(milvus.path("")).stdout(Stdio::null()).stderr(log).spawn()?.into()))
     }
 
     /// Starts it, and waits until it has become the archive's writer.
@@ -156,13 +157,6 @@ impl Agent {
         let agent = Self::start(milvus)?;
         ensure!(wait_until(Duration::from_secs(90), || next_record.exists()), "the agent writes no record");
         Ok(agent)
-    }
-}
-
-impl Drop for Agent {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
     }
 }
 

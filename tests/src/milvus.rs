@@ -13,6 +13,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use eyrie_test_support::milvus_server::MilvusProgram;
 
 use crate::binaries::source_dir;
 use crate::minio::Minio;
@@ -223,27 +224,11 @@ fn configure(dir: &Path, endpoint: &str, storage: Storage, ports: u16) -> Result
 
 /// Returns the beginning of a command that runs one role with these settings.
 fn write_settings(dir: &Path, endpoint: &str, storage: Storage, ports: u16) -> Result<String> {
-    let (configs, settings) = (dir.join("configs"), config(dir, endpoint, storage, ports));
-    std::fs::create_dir_all(&configs)?;
-    let (program, libraries) = match peers::milvus_home() {
-        Some(home) => {
-            let copied = Command::new("cp").arg("-rT").arg(home.join("configs")).arg(&configs).status()?;
-            ensure!(copied.success(), "EYRIE_MILVUS_HOME must name a folder with bin/milvus and configs");
-            std::fs::write(configs.join("user.yaml"), settings + &newer_config(storage, ports))?;
-            (home.join("bin/milvus"), home.join("lib"))
-        }
-        None => {
-            let peer = peers::milvus()?;
-            std::fs::write(configs.join("milvus.yaml"), settings)?;
-            std::fs::copy(glog_config(&peer)?, configs.join("glog.conf"))?;
-            (peer.join("dist/bin/milvus"), peer.join("dist/bin"))
-        }
-    };
-
-    let (dir, program, libraries) = (dir.display(), program.display(), libraries.display());
+    let program = MilvusProgram::configure(dir, &config(dir, endpoint, storage, ports), &newer_config(storage, ports))?;
+    let variables = program.variables.map(|(name, path)| format!("{name}='{}'", path.display())).join(" ");
     // as the report of a restore asks of 2.3.5
     let pursuit = if peers::milvus_home().is_none() { "MQ_ENABLEPURSUITMODE=false" } else { "" };
-    Ok(format!("env -u MALLOC_CONF {pursuit} LD_LIBRARY_PATH='{libraries}' MILVUSCONF='{dir}/configs' '{program}' run"))
+    Ok(format!("env -u MALLOC_CONF {pursuit} {variables} '{}' run", program.path.display()))
 }
 
 fn run_standalone(dir: &Path, run: &str, ports: u16) -> String {
@@ -341,12 +326,6 @@ common:
   security: {{ authorizationEnabled: {login} }}
 {manifests}{minio}"
     )
-}
-
-fn glog_config(peer: &Path) -> Result<PathBuf> {
-    let mut lib = std::fs::read_dir(peer.join("lib"))?;
-    let python = lib.next().context("an empty environment")??.path();
-    Ok(python.join("site-packages/milvus/data/glog.conf"))
 }
 
 fn tail(text: &str, lines: usize) -> String {

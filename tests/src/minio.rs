@@ -1,16 +1,15 @@
 //! A real MinIO server in a store's network namespace, with its data in a folder.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::path::Path;
-use std::process::{Child, Stdio};
-use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
+use eyrie_test_support::object_servers::list_minio_variables;
+use eyrie_test_support::process::Process;
 use regex::Regex;
 
 use crate::peers;
-use crate::place::{Place, wait_until};
+use crate::place::Place;
 
 /// Its port within the namespace.
 pub const PORT: u16 = 9000;
@@ -18,12 +17,10 @@ pub const PORT: u16 = 9000;
 pub const CREDENTIAL: &str = "minioadmin";
 /// The name of its key for server-side encryption.
 pub const KMS_KEY: &str = "test-key";
-/// How long the server may take to accept requests.
-const START_LIMIT: Duration = Duration::from_secs(120);
 
 /// A running server; killed when dropped.
 pub struct Minio {
-    child: Child,
+    _process: Option<Process>,
     place: Place,
     port: u16,
 }
@@ -37,19 +34,17 @@ impl Minio {
     /// The same on another port.
     pub fn start_on(dir: &Path, place: &Place, port: u16) -> Result<Minio> {
         let log_path = dir.join("minio.log");
-        let log = File::create(&log_path)?;
         let mut command = place.command(peers::minio()?);
         command.arg("server").arg(dir.join("minio")).arg("--certs-dir").arg(dir.join("minio-certs"));
         command.args(["--address", &format!("127.0.0.1:{port}")]).env("HOME", dir);
-        command.envs([("MINIO_ROOT_USER", CREDENTIAL), ("MINIO_ROOT_PASSWORD", CREDENTIAL)]);
-        command.envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off")]);
+        command.envs(list_minio_variables(CREDENTIAL, CREDENTIAL));
         command.env("MINIO_KMS_SECRET_KEY", format!("{KMS_KEY}:{}=", "A".repeat(43)));
-        let child = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn().context("start minio")?;
+        let mut process = Process::spawn_with_log(&mut command, &log_path)?;
 
-        let minio = Minio { child, place: place.clone(), port };
-        let is_ready = wait_until(START_LIMIT, || minio.request("GET", "", &[]).is_ok());
+        let minio = Minio { _process: None, place: place.clone(), port };
+        let is_ready = process.await_start(|| minio.request("GET", "", &[]).is_ok());
         ensure!(is_ready, "MinIO does not start: {}", std::fs::read_to_string(log_path)?);
-        Ok(minio)
+        Ok(Minio { _process: Some(process), ..minio })
     }
 
     /// Its URL.
@@ -95,12 +90,5 @@ impl Minio {
         let output = curl.args(flags).arg(format!("{}/{path}", self.endpoint())).output()?;
         ensure!(output.status.success(), "{method} /{path}: {}", String::from_utf8_lossy(&output.stderr));
         Ok(String::from_utf8(output.stdout)?)
-    }
-}
-
-impl Drop for Minio {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

@@ -1,21 +1,17 @@
 //! An S3 server in a store's network namespace: moto, in memory, so that its end is the loss of all its buckets.
 
-use std::fs::File;
 use std::path::Path;
-use std::process::{Child, Stdio};
-use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, ensure};
+use eyrie_test_support::object_servers::start_moto;
+use eyrie_test_support::process::Process;
 
 use crate::peers;
-use crate::place::{Place, wait_until};
-
-/// How long the server may take to listen: it is Python, on a busy machine.
-const START_LIMIT: Duration = Duration::from_secs(120);
+use crate::place::Place;
 
 /// A running server; killed when dropped.
 pub struct Moto {
-    child: Child,
+    _process: Process,
     place: Place,
     /// Its port on 127.0.0.1 of the place.
     pub port: u16,
@@ -24,21 +20,10 @@ pub struct Moto {
 impl Moto {
     /// Starts a server without buckets, its log in `dir`.
     pub fn start(dir: &Path, place: &Place, port: u16) -> Result<Moto> {
-        let log = File::options().create(true).append(true).open(dir.join("moto.log"))?;
-        let mut command = place.command(peers::moto()?.join("bin/python"));
-        command.args(["-m", "moto.server", "-H", "127.0.0.1", "-p", &port.to_string()]);
-        let child = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;
-        let mut moto = Moto { child, place: place.clone(), port };
-        let ready = wait_until(START_LIMIT, || {
-            !matches!(moto.child.try_wait(), Ok(None)) || moto.place.get(&moto.endpoint()).is_some()
-        });
-        if !ready || !matches!(moto.child.try_wait(), Ok(None)) {
-            bail!(
-                "the S3 server does not start: {}",
-                std::fs::read_to_string(dir.join("moto.log")).unwrap_or_default()
-            );
-        }
-        Ok(moto)
+        let mut python = place.command(peers::moto()?.join("bin/python"));
+        let is_ready = || place.get(&format!("http://127.0.0.1:{port}")).is_some();
+        let process = start_moto(&mut python, port, &dir.join("moto.log"), is_ready)?;
+        Ok(Moto { _process: process, place: place.clone(), port })
     }
 
     /// Its address.
@@ -62,12 +47,5 @@ impl Moto {
             ("AWS_SECRET_ACCESS_KEY", "test".into()),
         ];
         pairs.map(|(name, value)| (name.to_owned(), value)).into()
-    }
-}
-
-impl Drop for Moto {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

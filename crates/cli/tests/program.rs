@@ -5,10 +5,11 @@ use std::net::TcpStream;
 use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use eyrie_test_support::ports;
+use eyrie_test_support::process::Process;
 use rustix::process::{Pid, Signal, kill_process};
 
 const EYRIE: &str = env!("CARGO_BIN_EXE_eyrie");
@@ -35,7 +36,7 @@ fn free_port() -> u16 {
 }
 
 /// A member on free ports, killed at the end of the test.
-struct Member(Child);
+struct Member(Process);
 
 impl Member {
     fn start(dir: &Path, port: u16, more: &[&str], variables: &[(&str, &str)]) -> Self {
@@ -45,7 +46,7 @@ impl Member {
         command.args([format!("-listen-client-urls={url}"), format!("-advertise-client-urls={url}")]);
         command.arg(format!("-listen-peer-urls=http://127.0.0.1:{}", free_port())).args(more);
         command.envs(variables.iter().copied()).stdout(Stdio::null()).stderr(Stdio::piped());
-        Self(command.spawn().unwrap())
+        Self(command.spawn().unwrap().into())
     }
 
     fn signal(&self, signal: Signal) {
@@ -56,13 +57,6 @@ impl Member {
         let mut log = String::new();
         self.0.stderr.take().unwrap().read_to_string(&mut log).unwrap();
         (self.0.wait().unwrap(), log)
-    }
-}
-
-impl Drop for Member {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
     }
 }
 
@@ -187,7 +181,7 @@ fn kubeadms_command_line_starts_a_member() {
     );
     let mut command = Command::new(EYRIE);
     clean(&mut command).arg("serve").arg("--data-dir").arg(dir.path().join("etcd")).args(flags.split(' '));
-    let member = Member(command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
+    let member = Member(command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap().into());
     let end = Instant::now() + Duration::from_secs(30);
     while !["/livez", "/readyz"].iter().all(|path| is_ok(metrics, path)) {
         assert!(Instant::now() < end, "the probes of Kubernetes fail");
@@ -273,7 +267,7 @@ fn up_explains_itself() {
     let up = |more: &[&str]| {
         let mut command = Command::new(EYRIE);
         clean(&mut command).current_dir(dir.path()).args(["up", "--port", &port.to_string()]).args(more);
-        Member(command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap())
+        Member(command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap().into())
     };
     let mut first = up(&[]);
     wait_ready(port);

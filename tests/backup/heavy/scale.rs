@@ -3,10 +3,11 @@
 
 use std::fs::File;
 use std::path::Path;
-use std::process::{Child, Command};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::process::Process;
 use eyrie_test_support::says;
 use eyrie_tests::backup::Backup;
 use eyrie_tests::binaries::Program;
@@ -83,14 +84,7 @@ struct Cost {
 }
 
 /// A process that is killed on drop.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
+struct Running(Process);
 
 impl Running {
     fn peak_megabytes(&self) -> Option<u64> {
@@ -212,7 +206,7 @@ console: {{ listen: \"127.0.0.1:{console_port}\", admin-token: !env TOKEN }}
     fn spawn(&self, mut command: Command) -> Result<Running> {
         let output = File::create(self.dir.join("output"))?;
         command.args(["--config", "eyrie.yaml"]).current_dir(self.dir).stdout(output.try_clone()?).stderr(output);
-        Ok(Running(command.spawn()?))
+        Ok(Running(Process::spawn(&mut command)?))
     }
 
     /// The last lines of the latest command.

@@ -2,9 +2,10 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
+use eyrie_test_support::process::Process;
 use eyrie_tests::backup::Backup;
 use eyrie_tests::place::{Place, wait_until};
 use eyrie_tests::ports;
@@ -15,15 +16,6 @@ use super::TIMEOUT;
 /// Several times the server's limit.
 const CLOSED_WITHIN: Duration = Duration::from_secs(40);
 
-struct Server(Child);
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 #[test]
 fn silent_connections_are_closed() -> Verdict {
     let dir = tempfile::tempdir()?;
@@ -31,7 +23,7 @@ fn silent_connections_are_closed() -> Verdict {
     let root = format!("backup.storage.rootPath={}", dir.path().display());
     let words = ["server", "-p", &port.to_string(), "--set", "milvus.storage.provider=local", "--set", &root];
     let mut command = Backup::new(dir.path(), &Place::Host).program("milvus-backup", &words)?;
-    let _server = Server(command.current_dir(dir.path()).stderr(Stdio::null()).spawn()?);
+    let _server = Process::from(command.current_dir(dir.path()).stderr(Stdio::null()).spawn()?);
     let hello = || Place::Host.get(&format!("http://127.0.0.1:{port}/api/v1/hello"));
     assert!(wait_until(TIMEOUT, || hello().is_some()));
 

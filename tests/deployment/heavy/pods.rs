@@ -1,10 +1,11 @@
 //! Tests with real pods and containers. The scripts in `tests/pods` do the work; its README describes them.
 
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::process::Process;
 use eyrie_tests::binaries::{Program, source_dir};
 use eyrie_tests::peers;
 use eyrie_tests::place::wait_until;
@@ -82,21 +83,11 @@ fn recover_takes_nothing_unreachable_for_lost_in_compose() -> Result<()> {
     run_beside_compose("unreachable_compose.py")
 }
 
-/// Everything in the cluster ends with this process.
-struct Node(Child);
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 fn run_in_cluster(script: &str) -> Result<()> {
     let state = tempfile::tempdir()?;
-    let mut node = Node(cluster(state.path())?.arg("run").arg(&Program::under_test()?.serve[0]).spawn()?);
+    let mut node = Process::from(cluster(state.path())?.arg("run").arg(&Program::under_test()?.serve[0]).spawn()?);
     let is_ready = || state.path().join("ready").exists();
-    wait_until(START_LIMIT, || is_ready() || !matches!(node.0.try_wait(), Ok(None)));
+    wait_until(START_LIMIT, || is_ready() || !matches!(node.try_wait(), Ok(None)));
     if !is_ready() {
         anyhow::bail!("the cluster does not start; its files are kept in {}", state.keep().display());
     }

@@ -6,9 +6,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, bail};
+use eyrie_test_support::ports::free_address;
 use serde_json::Value;
-
-use super::ports::free_address;
 
 /// Time for the agent to start, or to archive the last insert.
 const PATIENCE: Duration = Duration::from_secs(120);

@@ -7,8 +7,8 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use eyrie_test_support::ports::free_address;
 
-use super::ports::free_address;
 use super::sides::{Member, Side, end_with_us};
 use super::verdict::{self, Limit, Verdict};
 use super::{load, wire};

@@ -1,18 +1,16 @@
 //! A real Milvus for benchmarks: 2.3, or the one in `EYRIE_MILVUS_HOME`.
 
-use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Stdio};
 
 use anyhow::{Result, bail};
+use eyrie_test_support::milvus_server::MilvusProgram;
+use eyrie_test_support::ports::free_address;
+use eyrie_test_support::process::Process;
 
-use super::ports::free_address;
 use crate::shell;
 
-/// Time for Milvus to start.
-const START_MAX: Duration = Duration::from_secs(180);
 /// Fills a collection without flushing or indexing it. Arguments: address, first key, number of rows.
 const FILL: &str = "\
 import sys
@@ -31,7 +29,7 @@ collection.flush(timeout=600)
 
 /// A Milvus server on free ports. It is killed on drop, because this version ignores termination requests.
 pub(super) struct Milvus {
-    child: Child,
+    _process: Process,
     python: PathBuf,
     pub(super) objects: PathBuf,
     pub(super) port: u16,
@@ -41,48 +39,25 @@ pub(super) struct Milvus {
 impl Milvus {
     /// Starts it on local storage in `dir`, unless `variables` override that.
     pub(super) fn start(dir: &Path, etcd: SocketAddr, variables: &[(&str, &str)]) -> Result<Milvus> {
-        let peer = eyrie_test_support::peers::milvus()?;
-        let python = peer.join("bin/python");
-        let (configs, objects, log) = (dir.join("configs"), dir.join("objects"), dir.join("milvus.log"));
-        fs::create_dir_all(&configs)?;
+        let python = eyrie_test_support::peers::milvus()?.join("bin/python");
+        let objects = dir.join("objects");
+        let log = dir.join("milvus.log");
         let ports = (0..9).map(|_| Ok(free_address()?.port())).collect::<Result<Vec<_>>>()?;
         let settings = config(dir, &etcd.to_string(), &objects, &ports);
-        let (program, libraries) = match eyrie_test_support::peers::milvus_home() {
-            Some(home) => {
-                shell::output("cp", &["-rT", &home.join("configs").to_string_lossy(), &configs.to_string_lossy()])?;
-                fs::write(configs.join("user.yaml"), format!("{settings}streamingNode: {{ port: {} }}\n", ports[7]))?;
-                (home.join("bin/milvus"), home.join("lib"))
-            }
-            None => {
-                fs::write(configs.join("milvus.yaml"), settings)?;
-                fs::copy(glog_config(&peer)?, configs.join("glog.conf"))?;
-                (peer.join("dist/bin/milvus"), peer.join("dist/bin"))
-            }
-        };
-        let file = fs::File::create(&log)?;
-        let mut command = Command::new(program);
+        let program = MilvusProgram::configure(dir, &settings, &format!("streamingNode: {{ port: {} }}\n", ports[7]))?;
+
+        let mut command = Command::new(program.path);
         command.env_remove("MALLOC_CONF"); // meant for the compiler
-        command
-            .args(["run", "standalone"])
-            .current_dir(dir)
-            .env("LD_LIBRARY_PATH", &libraries)
-            .env("MILVUSCONF", &configs);
-        command
-            .env("DEPLOY_MODE", "STANDALONE")
-            .env("METRICS_PORT", ports[8].to_string())
-            .envs(variables.iter().copied());
-        let child = command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file).spawn()?;
-        let mut milvus = Milvus { child, python, objects, port: ports[0], log };
-        let (url, began) = (format!("http://127.0.0.1:{}/healthz", ports[8]), Instant::now());
-        while !shell::output("curl", &["-sS", "--fail", "--noproxy", "*", &url])
-            .is_ok_and(|said| said.starts_with("OK"))
-        {
-            if began.elapsed() > START_MAX || milvus.child.try_wait()?.is_some() {
-                bail!("Milvus does not get healthy; its log is {}", milvus.log.display());
-            }
-            std::thread::sleep(Duration::from_millis(50));
+        command.args(["run", "standalone"]).current_dir(dir).envs(program.variables);
+        command.env("DEPLOY_MODE", "STANDALONE").env("METRICS_PORT", ports[8].to_string());
+        let mut process = Process::spawn_with_log(command.envs(variables.iter().copied()), &log)?;
+
+        let url = format!("http://127.0.0.1:{}/healthz", ports[8]);
+        let ask = || shell::output("curl", &["-sS", "--fail", "--noproxy", "*", &url]);
+        if !process.await_start(|| ask().is_ok_and(|said| said.starts_with("OK"))) {
+            bail!("Milvus does not get healthy; its log is {}", log.display());
         }
-        Ok(milvus)
+        Ok(Milvus { _process: process, python, objects, port: ports[0], log })
     }
 
     pub(super) fn fill(&self, first: u64, rows: u64) -> Result<()> {
@@ -100,24 +75,6 @@ impl Milvus {
         }
         Ok(String::from_utf8(output.stdout)?)
     }
-}
-
-impl Drop for Milvus {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-/// The logging configuration from the Milvus Python package, without which the server crashes at startup.
-fn glog_config(peer: &Path) -> Result<PathBuf> {
-    for version in fs::read_dir(peer.join("lib"))? {
-        let file = version?.path().join("site-packages/milvus/data/glog.conf");
-        if file.is_file() {
-            return Ok(file);
-        }
-    }
-    bail!("no glog.conf in {}", peer.display())
 }
 
 /// The settings that differ from the server's defaults.

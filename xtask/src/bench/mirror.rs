@@ -5,12 +5,15 @@
 //! repeated, as in a daily backup.
 
 use std::fs;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use eyrie_test_support::object_servers::start_moto;
+use eyrie_test_support::ports;
+use eyrie_test_support::process::Process;
 
 use super::report::median;
 use super::verdict::{self, Limit, Verdict};
@@ -26,8 +29,6 @@ rclone must be installed (Debian: apt-get install rclone); the S3 server is moto
 binary; without it, `cargo build --profile shipped -p eyrie` makes it.";
 
 const OBJECT_BYTES: usize = 100_000;
-/// Time for the server to start listening.
-const START_MAX: Duration = Duration::from_secs(120);
 
 struct Options {
     rounds: usize,
@@ -182,7 +183,7 @@ fn finish(mut command: Command, server: &Server) -> Result<String> {
 
 /// A moto S3 server with one bucket, stopped on drop.
 struct Server {
-    child: Child,
+    _process: Process,
     endpoint: String,
     log: PathBuf,
 }
@@ -190,30 +191,14 @@ struct Server {
 impl Server {
     fn start(dir: &Path) -> Result<Self> {
         let python = eyrie_test_support::peers::moto()?.join("bin/python");
-        let port = TcpListener::bind(("127.0.0.1", 0))?.local_addr()?.port();
+        let port = ports::free()?;
         let log = dir.join("server.log");
-        let file = fs::File::create(&log)?;
-        let mut command = Command::new(python);
-        command.args(["-m", "moto.server", "-H", "127.0.0.1", "-p", &port.to_string()]);
-        let child = command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file).spawn()?;
-        let server = Self { child, endpoint: format!("http://127.0.0.1:{port}"), log };
-        let began = Instant::now();
-        while TcpStream::connect(("127.0.0.1", port)).is_err() {
-            if began.elapsed() > START_MAX {
-                bail!("the S3 server does not listen; its log is {}", server.log.display());
-            }
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        let is_ready = || TcpStream::connect(("127.0.0.1", port)).is_ok();
+        let process = start_moto(&mut Command::new(python), port, &log, is_ready)?;
+        let server = Self { _process: process, endpoint: format!("http://127.0.0.1:{port}"), log };
         let url = format!("{}/bench", server.endpoint);
         shell::output("curl", &["-sS", "--fail", "--noproxy", "*", "-X", "PUT", &url])?;
         Ok(server)
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

@@ -4,7 +4,6 @@
 //! Results are medians over the rounds. This is not a test: a missed target is not a failure.
 
 mod agent;
-mod broker;
 mod cases;
 mod chart;
 mod collection;
@@ -18,7 +17,6 @@ mod milvus;
 mod mirror;
 mod open;
 mod page;
-mod ports;
 mod recover;
 mod report;
 mod rounds;

@@ -7,14 +7,15 @@ use std::fs;
 use std::io::{BufRead, BufReader, Read};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, bail, ensure};
+use eyrie_test_support::ports::free_address;
+use eyrie_test_support::process::Process;
 use serde_json::Value;
 
 use super::milvus::Milvus;
-use super::ports::free_address;
 use super::report::median;
 use super::sides::Side;
 use super::take::message;
@@ -73,9 +74,6 @@ struct Bench {
     dir: PathBuf,
     eyrie: PathBuf,
 }
-
-/// A process that is killed on drop.
-struct Running(Child);
 
 /// `cargo xtask bench open`.
 ///
@@ -198,11 +196,11 @@ impl Bench {
     }
 
     /// Starts `open`, and returns the event with its addresses.
-    fn open(&self) -> Result<(Running, Value)> {
+    fn open(&self) -> Result<(Process, Value)> {
         let flags =
             ["open", "--keep", "round", "--listen-etcd", "127.0.0.1:0", "--listen-s3", "127.0.0.1:0", "-w", "json"];
-        let mut running = Running(self.backup(&flags).stdout(Stdio::piped()).spawn()?);
-        for line in BufReader::new(running.0.stdout.take().context("its output")?).lines() {
+        let mut running = Process::from(self.backup(&flags).stdout(Stdio::piped()).spawn()?);
+        for line in BufReader::new(running.stdout.take().context("its output")?).lines() {
             let event: Value = serde_json::from_str(&line?)?;
             ensure!(event["error"].is_null(), "{event}");
             if event["event"] == "opened" {
@@ -230,7 +228,7 @@ impl Bench {
             .arg(dir.join("store"))
             .arg(format!("--listen-peer-urls=http://{}", addresses[1]));
         serve.args(["listen", "advertise"].map(|flag| format!("--{flag}-client-urls=http://{}", addresses[0])));
-        let _store = Running(serve.stderr(Stdio::null()).spawn()?);
+        let _store = Process::from(serve.stderr(Stdio::null()).spawn()?);
         ask(&dir, addresses[0], &[("DATACOORD_ENABLECOMPACTION", "false")], began)
     }
 
@@ -260,7 +258,7 @@ impl Bench {
         } else {
             (direct()?, served()?)
         };
-        Ok([direct, served, super::usage::memory(open.0.id(), "VmHWM")? as f64 / 1e6])
+        Ok([direct, served, super::usage::memory(open.id(), "VmHWM")? as f64 / 1e6])
     }
 
     /// The name of an object below `objects/` in the archive, which may have a suffix.
@@ -302,12 +300,6 @@ impl Bench {
         let began = Instant::now();
         run(&mut curl)?;
         Ok((names.len() as u64 * OBJECT_LEN) as f64 / 1e6 / began.elapsed().as_secs_f64())
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill().and_then(|()| self.0.wait());
     }
 }
 

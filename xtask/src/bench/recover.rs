@@ -6,15 +6,16 @@
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use eyrie_test_support::distance::{Relay, Traffic};
 use eyrie_test_support::invented_milvus::{self, BUCKET, CHANNELS, InventedMilvus};
 use eyrie_test_support::object_servers::{ObjectServer, Product};
+use eyrie_test_support::ports::free_address;
+use eyrie_test_support::process::Process;
 
-use super::ports::free_address;
 use super::sides::{Side, end_with_us};
 use super::verdict::{self, Limit, Verdict};
 use super::{load, usage, wire};
@@ -65,9 +66,6 @@ struct Measured {
     round_trips: u64,
     traffic: Traffic,
 }
-
-/// A command that is killed on drop.
-struct Running(Child);
 
 /// `cargo xtask bench recover`.
 ///
@@ -235,11 +233,12 @@ impl Scene {
         self.relay.take_round_trips();
         self.relay.take_traffic();
 
-        let (began, mut running) = (Instant::now(), Running(command.spawn()?));
+        let began = Instant::now();
+        let mut running = Process::spawn(&mut command)?;
         let mut is_finished = false;
         while !is_finished && began.elapsed() < limit {
             std::thread::sleep(pause);
-            let ended = running.0.try_wait()?;
+            let ended = running.try_wait()?;
             ensure!(ended.is_none_or(|status| status.success()), "`{words}` failed:\n{}", fs::read_to_string(&path)?);
             is_finished = is_done(&ended);
         }
@@ -272,12 +271,5 @@ impl Measured {
         let Self { seconds, round_trips, traffic: Traffic { requests, bytes }, .. } = self;
         let state = if self.is_finished { "" } else { "unfinished after " };
         format!("{state}{seconds:.1} | {requests} | {round_trips} | {:.1}", *bytes as f64 / 1e6)
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
     }
 }

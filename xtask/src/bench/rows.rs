@@ -4,14 +4,14 @@
 //! Milvus. Client, Milvus and agent share the cores, so the agent's CPU time is deducted from the loss of throughput.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use anyhow::{Context, Result, bail, ensure};
-use eyrie_test_support::brokers::Product;
+use eyrie_test_support::brokers::{Broker, PULSAR_CHART_RETENTION, Product};
+use eyrie_test_support::process::Process;
 
 use super::agent::{Agent, unix_secs};
-use super::broker::BenchBroker;
 use super::milvus::Milvus;
 use super::report::median;
 use super::sides::{Side, cpu_of};
@@ -173,14 +173,25 @@ fn parse(args: &[String]) -> Result<Option<Options>> {
     Ok(Some(options))
 }
 
+fn start_broker(product: Product, dir: &Path) -> Result<(Broker, Process)> {
+    let broker = Broker::on_free_ports(product, dir)?;
+    let settings = match product {
+        Product::Kafka => Vec::new(),
+        Product::Pulsar => PULSAR_CHART_RETENTION.map(str::to_owned).to_vec(),
+    };
+    let mut process = broker.spawn(&settings)?;
+    broker.await_start(&mut process)?;
+    Ok((broker, process))
+}
+
 /// Inserts into a new Milvus, beside the agent of this program. The rate 0 is full speed.
 fn measure(options: &Options, eyrie: Option<&PathBuf>, rate: u64) -> Result<Measured> {
     let _ = fs::remove_dir_all(&options.dir);
     fs::create_dir_all(options.dir.join("objects"))?;
     shell::output("sync", &["-f", &options.dir.display().to_string()])?;
     let etcd = Side::upstream(&Peers::find()?).start(&options.dir.join("etcd"))?;
-    let broker = options.broker.map(|product| BenchBroker::start(product, &options.dir.join("broker"))).transpose()?;
-    let variables: Vec<String> = broker.iter().flat_map(|one| one.broker.list_milvus_variables()).collect();
+    let broker = options.broker.map(|product| start_broker(product, &options.dir.join("broker"))).transpose()?;
+    let variables: Vec<String> = broker.iter().flat_map(|(broker, _)| broker.list_milvus_variables()).collect();
     let variables: Vec<(&str, &str)> = variables.iter().filter_map(|variable| variable.split_once('=')).collect();
     let milvus = Milvus::start(&options.dir, etcd.address, &variables)?;
     let write = |seconds: u64| -> Result<(f64, Vec<f64>)> {
@@ -190,7 +201,7 @@ fn measure(options: &Options, eyrie: Option<&PathBuf>, rate: u64) -> Result<Meas
     let Some(eyrie) = eyrie else { return Ok(Measured { rate: write(options.seconds)?.0, ..Measured::default() }) };
 
     let queue = match &broker {
-        Some(BenchBroker { broker, .. }) => {
+        Some((broker, _)) => {
             format!("type: {}, brokers: ['{}']", broker.product.name(), broker.address())
         }
         None => format!("type: rocksmq, path: '{}/rocksmq'", options.dir.display()),

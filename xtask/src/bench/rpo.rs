@@ -9,11 +9,12 @@
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use eyrie_test_support::process::Process;
 
 use super::cases::puts;
 use super::load::Pace;
@@ -248,7 +249,7 @@ fn fresh(options: &Options, upstream: &Side) -> Result<Member> {
 }
 
 /// Upstream's `etcdctl watch` on all keys, with its output discarded.
-struct Watch(Child);
+struct Watch(Process);
 
 impl Watch {
     fn start(upstream: &Side, member: &Member) -> Result<Self> {
@@ -256,20 +257,13 @@ impl Watch {
         command.args(["watch", "--prefix", ""]).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         let child = command.spawn().context("start etcdctl watch")?;
         std::thread::sleep(Duration::from_secs(1));
-        Ok(Self(child))
-    }
-}
-
-impl Drop for Watch {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        Ok(Self(child.into()))
     }
 }
 
 /// A running `eyrie backup tail` and its reports.
 struct Tail {
-    child: Child,
+    child: Process,
     news: Receiver<(serde_json::Value, Instant)>,
     log: PathBuf,
 }
@@ -293,7 +287,7 @@ impl Tail {
                 }
             }
         });
-        Ok(Self { child, news, log })
+        Ok(Self { child: child.into(), news, log })
     }
 
     /// Waits until it watches the store and returns the start revision.
@@ -332,12 +326,5 @@ impl Tail {
         } else {
             bail!("backup tail ended with {status}; its log is {}", self.log.display())
         }
-    }
-}
-
-impl Drop for Tail {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use eyrie_test_support::distance::Relay;
+use eyrie_test_support::ports::free_address;
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::ports::free_address;
 use super::turns::Turns;
 use super::{load, usage, wire};
 use crate::peers::Peers;

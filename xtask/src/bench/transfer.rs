@@ -9,13 +9,15 @@ use std::fs;
 use std::io::Read;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use eyrie_test_support::distance::Relay;
+use eyrie_test_support::object_servers::list_minio_variables;
+use eyrie_test_support::ports::free_address;
+use eyrie_test_support::process::Process;
 
-use super::ports::free_address;
 use super::report::median;
 use super::sides::end_with_us;
 use super::take::message;
@@ -31,7 +33,7 @@ cargo xtask bench transfer [options]
   --small N       objects of 10 kB; 0: none (10000)
   --round-trips MS,..  distances of the archive, as milliseconds of a round trip (0,50)
   --dir DIR       the data lies in its folder `transfer` (<target>/bench)
-minio, rclone and restic must be on the PATH (`micromamba create -p DIR -c conda-forge minio-server rclone restic` puts them
+rclone and restic must be on the PATH (`micromamba create -p DIR -c conda-forge rclone restic` puts them
 into DIR/bin); EYRIE_MINIO names another minio. EYRIE_BIN names another binary; without it, `cargo build --profile shipped -p eyrie`
 makes it.";
 
@@ -106,9 +108,6 @@ struct Table {
     verdicts: Vec<Verdict>,
 }
 
-/// A server that is killed on drop.
-struct Server(Child);
-
 /// `cargo xtask bench transfer`.
 ///
 /// # Errors
@@ -179,18 +178,17 @@ fn parse(args: &[String]) -> Result<Option<Options>> {
 }
 
 impl Bench {
-    fn start_minio(&self) -> Result<Server> {
-        let mut command = self.command(std::env::var_os("EYRIE_MINIO").unwrap_or_else(|| "minio".into()));
+    fn start_minio(&self) -> Result<Process> {
+        let mut command = self.command(eyrie_test_support::peers::minio()?);
         command.args(["server", "minio", "--certs-dir", "certs", "--address", &self.minio.to_string()]);
-        command.envs([("MINIO_ROOT_USER", CREDENTIAL), ("MINIO_ROOT_PASSWORD", CREDENTIAL)]);
-        command.envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off")]);
-        let server = Server::start(&mut command, &self.dir.join("minio.log"))?;
+        command.envs(list_minio_variables(CREDENTIAL, CREDENTIAL));
+        let server = start_server(&mut command, &self.dir.join("minio.log"))?;
         retry(|| self.run("rclone", "mkdir minio:bench").map(drop))?;
         Ok(server)
     }
 
     /// Writes incompressible objects into a folder and into MinIO, and their segments into a new store.
-    fn prepare(&self, count: u64, bytes: u64) -> Result<(Server, Objects)> {
+    fn prepare(&self, count: u64, bytes: u64) -> Result<(Process, Objects)> {
         let (store, peer) = (free_address()?, free_address()?);
         let mut command = self.command(&self.eyrie);
         command.args([
@@ -202,7 +200,7 @@ impl Bench {
         ]);
         command.args(["--listen-client-urls", &format!("http://{store}")]);
         command.args(["--advertise-client-urls", &format!("http://{store}")]);
-        let server = Server::start(&mut command, &self.dir.join("store.log"))?;
+        let server = start_server(&mut command, &self.dir.join("store.log"))?;
 
         let put = |key: &str, value: &[u8]| {
             let mut request = Vec::new();
@@ -434,20 +432,9 @@ impl Table {
     }
 }
 
-impl Server {
-    fn start(command: &mut Command, log: &Path) -> Result<Self> {
-        let log = fs::File::create(log)?;
-        end_with_us(command);
-        let child = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn();
-        child.map(Self).with_context(|| format!("start {}\n\n{USAGE}", command.get_program().display()))
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+fn start_server(command: &mut Command, log: &Path) -> Result<Process> {
+    end_with_us(command);
+    Ok(Process::spawn_with_log(command, log)?)
 }
 
 /// Repeats a request until its server has started.

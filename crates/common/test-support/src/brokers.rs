@@ -8,6 +8,8 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, ensure};
 
 use crate::peers::once;
+use crate::ports;
+use crate::process::Process;
 use crate::tiers::Tier;
 
 const KAFKA_VERSION: &str = "4.1.2";
@@ -44,7 +46,7 @@ pub enum Product {
     Pulsar,
 }
 
-/// A broker with its files in a folder. It says how to run it, and runs nothing.
+/// A broker with its files in a folder.
 #[derive(Clone, Debug)]
 pub struct Broker {
     /// The broker's kind.
@@ -200,6 +202,25 @@ impl Broker {
         fs::write(&script, format!("set -e\ncd '{}'\nexec >log 2>&1\n{start}\n", self.dir.display()))?;
         let _ = fs::remove_file(self.dir.join("log"));
         Ok(format!("sh '{}'", script.display()))
+    }
+
+    /// A broker on free ports, which does not run yet.
+    pub fn on_free_ports(product: Product, dir: &Path) -> Result<Self> {
+        Ok(Self { product, dir: dir.to_owned(), ports: [ports::free()?, ports::free()?, ports::free()?] })
+    }
+
+    /// Starts the broker with these settings. It does not wait, since no node of a cluster is ready before a majority runs.
+    pub fn spawn(&self, settings: &[String]) -> Result<Process> {
+        let line = format!("exec {}", self.configure(settings)?);
+        Process::spawn(Command::new("sh").args(["-c", &line]).stdin(Stdio::null()))
+    }
+
+    /// Waits until the broker's process serves clients.
+    pub fn await_start(&self, process: &mut Process) -> Result<()> {
+        if !process.await_start(|| self.is_ready()) {
+            return Err(Error::other(format!("the broker does not start:\n{}", self.log_tail())));
+        }
+        Ok(())
     }
 
     /// The beginning of a command that runs one of its classes.

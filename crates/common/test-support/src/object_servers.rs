@@ -1,12 +1,12 @@
 //! Object stores that others wrote, on 127.0.0.1, each with one empty bucket.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{Error, Result};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Stdio};
 
+use crate::process::Process;
 use crate::{peers, ports};
 
 /// The name of the bucket.
@@ -15,8 +15,6 @@ pub const BUCKET: &str = "nests";
 const ACCESS_KEY: &str = "birds";
 /// The secret key. Azure's must be in base64.
 const SECRET_KEY: &str = "ZXlyaWUtdGVzdA==";
-/// Time for a server to start, long enough for a busy machine.
-const START_LIMIT: Duration = Duration::from_secs(120);
 
 /// Creates an Azure container. Arguments: its URL, the account, the key.
 const CREATE_CONTAINER: &str = "\
@@ -51,7 +49,7 @@ pub struct ObjectServer {
     pub address: SocketAddr,
     product: Product,
     dir: PathBuf,
-    child: Child,
+    _process: Option<Process>,
 }
 
 impl Product {
@@ -98,24 +96,18 @@ impl ObjectServer {
         fs::write(dir.join("secret-key"), SECRET_KEY)?;
 
         let port = ports::free()?;
-        let log = File::create(dir.join("log"))?;
         let mut command = Command::new(program);
         command.args(product.arguments(port)?.split_whitespace()).current_dir(dir).env("HOME", dir);
-        command.envs([("MINIO_ROOT_USER", ACCESS_KEY), ("MINIO_ROOT_PASSWORD", SECRET_KEY)]);
-        command.envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off")]);
+        command.envs(list_minio_variables(ACCESS_KEY, SECRET_KEY));
         command.envs([("AWS_ACCESS_KEY_ID", ACCESS_KEY), ("AWS_SECRET_ACCESS_KEY", SECRET_KEY)]);
-        let child = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;
-        let mut server = Self { address: ([127, 0, 0, 1], port).into(), product, dir: dir.to_owned(), child };
+        let mut process = Process::spawn_with_log(&mut command, &dir.join("log"))?;
+        let server = Self { address: ([127, 0, 0, 1], port).into(), product, dir: dir.to_owned(), _process: None };
 
-        let began = Instant::now();
-        while let Err(error) = server.create_bucket() {
-            if server.child.try_wait()?.is_some() || began.elapsed() > START_LIMIT {
-                let log = fs::read_to_string(dir.join("log"))?;
-                return Err(Error::other(format!("{product:?} does not start: {error}\n{log}")));
-            }
-            std::thread::sleep(Duration::from_millis(200));
+        if !process.await_start(|| server.create_bucket().is_ok()) {
+            let log = fs::read_to_string(dir.join("log"))?;
+            return Err(Error::other(format!("{product:?} does not start: {:?}\n{log}", server.create_bucket())));
         }
-        Ok(server)
+        Ok(Self { _process: Some(process), ..server })
     }
 
     /// Eyrie's settings for a folder of the bucket, as one line of YAML.
@@ -159,11 +151,19 @@ impl ObjectServer {
     }
 }
 
-impl Drop for ObjectServer {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+/// The variables of a MinIO with this root user, which calls no other host.
+pub fn list_minio_variables<'a>(user: &'a str, password: &'a str) -> [(&'static str, &'a str); 4] {
+    [("MINIO_ROOT_USER", user), ("MINIO_ROOT_PASSWORD", password), ("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off")]
+}
+
+/// Starts moto, an S3 server in memory, and waits until it is ready. `command` runs [`peers::moto`]'s Python.
+pub fn start_moto(command: &mut Command, port: u16, log: &Path, is_ready: impl FnMut() -> bool) -> Result<Process> {
+    command.args(["-m", "moto.server", "-H", "127.0.0.1", "-p", &port.to_string()]);
+    let mut process = Process::spawn_with_log(command, log)?;
+    if !process.await_start(is_ready) {
+        return Err(Error::other(format!("the S3 server does not start: {}", fs::read_to_string(log)?)));
     }
+    Ok(process)
 }
 
 fn curl(method: &str, url: &str) -> Command {

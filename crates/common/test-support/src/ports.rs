@@ -5,7 +5,7 @@
 
 use std::fs::File;
 use std::io::{Error, Result};
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::sync::Mutex;
 
 use crate::folders::target_dir;
@@ -17,6 +17,11 @@ const LAST: u16 = 31_999;
 
 /// Locks live as long as this process.
 static CLAIMED: Mutex<Vec<File>> = Mutex::new(Vec::new());
+
+/// Claims an address on which nobody listens.
+pub fn free_address() -> Result<SocketAddr> {
+    Ok(([127, 0, 0, 1], free()?).into())
+}
 
 /// Claims a port nobody listens on.
 pub fn free() -> Result<u16> {
