@@ -2,22 +2,19 @@
 
 mod real_milvus;
 
+use std::collections::BTreeMap;
 use std::fs;
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use eyrie_api::milvus as pb;
-use eyrie_api::milvus::milvus_service_server::{MilvusService, MilvusServiceServer};
 use eyrie_test_support::process::Process;
 use eyrie_test_support::{assert_says, says};
 use eyrie_tests::backup::value;
+use eyrie_tests::fake_milvus::{Collection, FakeMilvus, State};
 use eyrie_tests::place::{Place, wait_until};
 use eyrie_tests::ports;
 use eyrie_tests::small_milvus::{FLUSHED, GROWING, Message, SmallMilvus, collection, log_name};
 use serde_json::Value;
-use tonic::transport::server::{Server, TcpIncoming};
-use tonic::{Request, Response, Status};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 const CLOCK_MS: u64 = 1_800_000_000_000;
@@ -26,22 +23,9 @@ const RECIPIENT: &str = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9a
 /// A Milvus whose collection `birds` has had a growing segment for 70 s, and whose collection `idle` has none.
 struct World {
     milvus: SmallMilvus,
-    api: Api,
+    api: FakeMilvus,
     api_port: u16,
     agent_port: u16,
-    _runtime: tokio::runtime::Runtime,
-}
-
-#[derive(Clone, Default)]
-struct Api(Arc<Mutex<ApiState>>);
-
-#[derive(Default)]
-struct ApiState {
-    /// Its collections have the same names, and other IDs.
-    is_another_milvus: bool,
-    /// So many flushes exceed its rate limit.
-    rate_limited: u32,
-    flushed: Vec<String>,
 }
 
 #[test]
@@ -100,7 +84,7 @@ fn take_without_milvus_archives_the_rest_and_fails() -> Result<()> {
 #[test]
 fn another_milvus_is_not_flushed_and_is_an_alarm_until_that_ends() -> Result<()> {
     let world = World::start(&format!("recipients: [{RECIPIENT}]"))?;
-    world.api.state().is_another_milvus = true;
+    world.api.state().collections = list_collections(101);
     let _agent = world.spawn("agent", &[])?;
     world.until("the alarm", || says!(world.log(), "alarm_began", "flush_failed"))?;
     let health = world.page("healthz");
@@ -109,7 +93,7 @@ fn another_milvus_is_not_flushed_and_is_an_alarm_until_that_ends() -> Result<()>
     assert_says!(health, "set_the_address", "milvus.address");
     ensure!(world.api.state().flushed.is_empty(), "{health}");
 
-    world.api.state().is_another_milvus = false;
+    world.api.state().collections = list_collections(1);
     world.until("the end of the alarm", || says!(world.log(), "alarm_ended", "flush_failed"))?;
     world.until("the flush", || value(&world.page("metrics"), "eyrie_backup_flushes_total") >= Some(1.0))?;
     ensure!(world.api.state().flushed == ["birds"]);
@@ -135,15 +119,17 @@ fn doctor_explains_both_ways_while_writes_are_unflushed() -> Result<()> {
 
 impl World {
     fn start(more_settings: &str) -> Result<Self> {
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-        let api = Api::default();
+        let state = State {
+            version: "v2.6.22",
+            collections: list_collections(1),
+            // Milvus saves its clock ahead
+            flush_timestamp: Some((CLOCK_MS - 2000) << 18),
+            ..State::default()
+        };
         let api_port = ports::free()?;
-        let incoming = runtime.block_on(async { TcpIncoming::bind(([127, 0, 0, 1], api_port).into()) })?;
-        let service = MilvusServiceServer::new(api.clone());
-        runtime.spawn(async { Server::builder().add_service(service).serve_with_incoming(incoming).await });
+        let api = FakeMilvus::start(&Place::Host, api_port, state)?;
 
-        let world =
-            Self { milvus: SmallMilvus::start()?, api, api_port, agent_port: ports::free()?, _runtime: runtime };
+        let world = Self { milvus: SmallMilvus::start()?, api, api_port, agent_port: ports::free()? };
         world.configure(more_settings)?;
         world.milvus.flush(3)?;
         world.milvus.put_segment(3, GROWING)?;
@@ -196,48 +182,8 @@ impl World {
     }
 }
 
-impl Api {
-    fn state(&self) -> MutexGuard<'_, ApiState> {
-        self.0.lock().expect("no panic with the lock")
-    }
-}
-
-#[tonic::async_trait]
-impl MilvusService for Api {
-    async fn get_version(&self, _: Request<pb::GetVersionRequest>) -> Result<Response<pb::GetVersionResponse>, Status> {
-        Ok(Response::new(pb::GetVersionResponse { status: None, version: "v2.6.22".into() }))
-    }
-
-    async fn describe_collection(
-        &self,
-        request: Request<pb::DescribeCollectionRequest>,
-    ) -> Result<Response<pb::DescribeCollectionResponse>, Status> {
-        let id = if request.get_ref().collection_name == "birds" { 1 } else { 2 };
-        let collection_id = if self.state().is_another_milvus { id + 100 } else { id };
-        Ok(Response::new(pb::DescribeCollectionResponse { collection_id, ..Default::default() }))
-    }
-
-    async fn get_load_state(
-        &self,
-        _: Request<pb::GetLoadStateRequest>,
-    ) -> Result<Response<pb::GetLoadStateResponse>, Status> {
-        let not_loaded = 1;
-        Ok(Response::new(pb::GetLoadStateResponse { status: None, state: not_loaded }))
-    }
-
-    async fn flush(&self, request: Request<pb::FlushRequest>) -> Result<Response<pb::FlushResponse>, Status> {
-        let mut state = self.state();
-        if state.rate_limited > 0 {
-            state.rate_limited -= 1;
-            let reason = "rate limit exceeded[rate=0.1]".into();
-            let status = pb::Status { error_code: 49, code: 8, reason, ..Default::default() };
-            return Ok(Response::new(pb::FlushResponse { status: Some(status), ..Default::default() }));
-        }
-
-        let names = request.into_inner().collection_names;
-        state.flushed.extend(names.clone());
-        // Milvus saves its clock ahead
-        let coll_flush_ts = names.into_iter().map(|name| (name, (CLOCK_MS - 2000) << 18)).collect();
-        Ok(Response::new(pb::FlushResponse { coll_flush_ts, ..Default::default() }))
-    }
+/// The collections `birds` and `idle`, with IDs from `first_id` on.
+fn list_collections(first_id: i64) -> BTreeMap<String, Collection> {
+    let collections = (first_id..).map(|id| Collection { id, ..Collection::default() });
+    ["birds", "idle"].map(str::to_owned).into_iter().zip(collections).collect()
 }

@@ -4,18 +4,17 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, channel};
 
 use anyhow::{Context, Result, ensure};
-use eyrie_api::milvus as pb;
-use eyrie_api::milvus::milvus_service_server::{MilvusService, MilvusServiceServer};
+use eyrie_api::milvus::CollectionSchema;
 use eyrie_tests::backup::Tail;
 use eyrie_tests::client::Client;
+use eyrie_tests::fake_milvus::{Collection, FLOAT_VECTOR, FakeMilvus, INT64, State, describe_field};
 use eyrie_tests::place::Place;
 use eyrie_tests::ports;
 use prost::Message;
 use serde_json::json;
-use tonic::{Request, Response, Status};
 
 use crate::installation::{Installation, MISTAKE, TIMEOUT};
 
@@ -62,14 +61,14 @@ fn each_row_gets_the_last_values_from_before_the_period() -> Result<()> {
     Ok(())
 }
 
-/// The recording with a running backup, and a mock in place of Milvus's API.
+/// The recording with a running backup, and a fake in place of Milvus's API.
 struct Scene {
     /// The command for the period of the mistake.
     undo: String,
     /// The columns of each insert and upsert.
     written: Receiver<Vec<Vec<u8>>>,
     _backup: Tail,
-    _api: tokio::runtime::Runtime,
+    _api: FakeMilvus,
     milvus: Installation,
 }
 
@@ -82,14 +81,17 @@ impl Scene {
 
         let logs = milvus.path("milvus/objects/insert_log");
         let collection = read_only_id(&logs)?;
-        let (sender, written) = sync_channel(100);
-        let mock = MockMilvus { collection, partition: read_only_id(&logs.join(collection.to_string()))?, sender };
-        let address = format!("127.0.0.1:{}", ports::free()?);
-        let api = Place::Host.runtime()?;
-        let listener =
-            tokio_stream::wrappers::TcpListenerStream::new(api.block_on(tokio::net::TcpListener::bind(&address))?);
-        api.spawn(tonic::transport::Server::builder().serve_with_incoming(MilvusServiceServer::new(mock), listener));
-        milvus.config["milvus"]["address"] = address.into();
+        let (sender, written) = channel();
+        let state = State {
+            version: "v2.3.5",
+            collections: [("birds".to_owned(), describe_birds(collection))].into(),
+            partition: read_only_id(&logs.join(collection.to_string()))?,
+            written: Some(sender),
+            ..State::default()
+        };
+        let port = ports::free()?;
+        let api = FakeMilvus::start(&Place::Host, port, state)?;
+        milvus.config["milvus"]["address"] = format!("127.0.0.1:{port}").into();
 
         let mut backup = milvus.tail()?;
         backup.wait("recoverable", |_| true)?;
@@ -102,71 +104,16 @@ fn read_only_id(parent: &Path) -> Result<i64> {
     Ok(parent.read_dir()?.next().context("an empty folder")??.file_name().to_string_lossy().parse()?)
 }
 
-/// Describes the recorded collection, and passes on the rows that it receives. These never reach the queue.
-struct MockMilvus {
-    collection: i64,
-    partition: i64,
-    sender: SyncSender<Vec<Vec<u8>>>,
-}
-
-type Answer<T> = Result<Response<T>, Status>;
-
-impl MockMilvus {
-    fn receive(&self, columns: Vec<Vec<u8>>) -> Answer<pb::MutationResult> {
-        self.sender.try_send(columns).map_err(|error| Status::internal(error.to_string()))?;
-        let now = std::time::UNIX_EPOCH.elapsed().map_err(|error| Status::internal(error.to_string()))?;
-        Ok(Response::new(pb::MutationResult { timestamp: (now.as_millis() as u64) << 18, ..Default::default() }))
-    }
-}
-
-#[tonic::async_trait]
-impl MilvusService for MockMilvus {
-    async fn get_version(&self, _: Request<pb::GetVersionRequest>) -> Answer<pb::GetVersionResponse> {
-        Ok(Response::new(pb::GetVersionResponse { version: "v2.3.5".into(), ..Default::default() }))
-    }
-
-    async fn describe_collection(
-        &self,
-        _: Request<pb::DescribeCollectionRequest>,
-    ) -> Answer<pb::DescribeCollectionResponse> {
-        let (int64, float_vector) = (5, 101);
-        let field = |field_id, name: &str, data_type| pb::FieldSchema {
-            field_id,
-            name: name.into(),
-            data_type,
-            ..Default::default()
-        };
-        let dimension = pb::KeyValuePair { key: "dim".into(), value: "4".into() };
-        let fields = vec![
-            pb::FieldSchema { is_primary_key: true, ..field(100, "id", int64) },
-            field(101, "number", int64),
-            field(102, "price", int64),
-            pb::FieldSchema { type_params: vec![dimension], ..field(103, "vector", float_vector) },
-        ];
-        let schema = Some(pb::CollectionSchema { name: "birds".into(), fields, ..Default::default() });
-        Ok(Response::new(pb::DescribeCollectionResponse {
-            collection_id: self.collection,
-            schema,
-            ..Default::default()
-        }))
-    }
-
-    async fn show_partitions(&self, _: Request<pb::ShowPartitionsRequest>) -> Answer<pb::ShowPartitionsResponse> {
-        let partition_names = vec!["_default".into()];
-        Ok(Response::new(pb::ShowPartitionsResponse {
-            partition_names,
-            partition_ids: vec![self.partition],
-            ..Default::default()
-        }))
-    }
-
-    async fn insert(&self, request: Request<pb::InsertRequest>) -> Answer<pb::MutationResult> {
-        self.receive(request.into_inner().fields_data)
-    }
-
-    async fn upsert(&self, request: Request<pb::UpsertRequest>) -> Answer<pb::MutationResult> {
-        self.receive(request.into_inner().fields_data)
-    }
+/// The recorded collection.
+fn describe_birds(id: i64) -> Collection {
+    let fields = vec![
+        describe_field(100, "id", INT64, None),
+        describe_field(101, "number", INT64, None),
+        describe_field(102, "price", INT64, None),
+        describe_field(103, "vector", FLOAT_VECTOR, Some(("dim", "4"))),
+    ];
+    let schema = CollectionSchema { name: "birds".into(), fields, ..Default::default() };
+    Collection { id, schema, ..Collection::default() }
 }
 
 fn read_numbers(columns: &[Vec<u8>], name: &str) -> Result<Vec<i64>> {

@@ -37,6 +37,21 @@ pub fn paths_below(folder: &Path) -> Result<Vec<PathBuf>> {
     Ok(all)
 }
 
+/// Copies a folder with all that is below it.
+pub fn copy_folder(from: &Path, to: &Path) -> Result<()> {
+    std::fs::create_dir_all(to)?;
+    for entry in std::fs::read_dir(from)? {
+        let entry = entry?;
+        let target = to.join(entry.file_name());
+        if entry.path().is_dir() {
+            copy_folder(&entry.path(), &target)?;
+        } else {
+            std::fs::copy(entry.path(), target)?;
+        }
+    }
+    Ok(())
+}
+
 /// Unpacks a `.tar.zst` into a folder, as files of the present user.
 pub fn unpack(file: &Path, folder: &Path) -> Result<()> {
     let packed = std::fs::File::open(file).with_context(|| format!("open {}", file.display()))?;

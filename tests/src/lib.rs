@@ -24,6 +24,7 @@
 //! faults     clusters with one kind of injected fault each, and their recorded history
 //! crashpoint     a process killed at the Nth system call that changes files
 //! milvus     a real Milvus on a store
+//! fake_milvus    its API alone, with the collections that a test gives it
 //! recorded_milvus    the keys and objects of a stopped one
 //! revisions  the revisions of a recording, repeated in a store
 //! small_milvus   a few keys and objects like those of Milvus, with a backup configuration
@@ -50,6 +51,7 @@ pub mod cluster;
 pub mod container;
 pub mod conversation;
 pub mod etcd_files;
+pub mod fake_milvus;
 pub mod faults;
 pub mod file_traffic;
 pub mod files;

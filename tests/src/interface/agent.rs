@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::Observations;
 use super::backup::{newest, settings, source};
 use super::http_log::HttpLog;
-use super::milvus::Milvus;
+use super::milvus::{add_stuck, start_with_birds};
 use super::session::{LIMIT, Running, Session, types};
 use super::variables::note_names;
 
@@ -49,7 +49,7 @@ pub(crate) fn observe() -> Result<Observations> {
     until(&session, "it runs", &|| is(&session, "GET /readyz", 200))?;
     machine.clock_is_off(HOUR)?;
     until(&session, "job-failed", &|| told("job-failed"))?;
-    let milvus = Milvus::start(&session.place, MILVUS, &session.dir().join("objects"), false)?;
+    let milvus = start_with_birds(&session.place, MILVUS, &session.dir().join("objects"))?;
     machine.clock_is_off(2 * HOUR)?;
     until(&session, "job-recovered", &|| told("job-recovered"))?;
     let succeeded = || {
@@ -59,7 +59,7 @@ pub(crate) fn observe() -> Result<Observations> {
     };
     until(&session, "all jobs succeed", &|| succeeded() == Some(JOBS.len()))?;
     pages(&mut session)?;
-    milvus.add_stuck();
+    add_stuck(&milvus);
     std::fs::write(session.dir().join("broken"), "")?;
     std::fs::write(session.dir().join("released/backup/first/eyrie/manifest.json"), "damage")?;
     machine.clock_is_off(3 * HOUR)?;

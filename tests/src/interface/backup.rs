@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use eyrie_tests::files::copy_folder;
 use eyrie_tests::store::Store;
 
 use super::Observations;
-use super::milvus_backup::copy;
 use super::session::{STORE, Session, unpack};
 
 const TAKEN: &str = "
@@ -79,7 +79,7 @@ pub(crate) fn observe() -> Result<Observations> {
 /// A store with the metadata of the Milvus of the first release, and its objects in `objects`.
 pub(super) fn source(session: &Session) -> Result<Store> {
     unpack(session.dir())?;
-    copy(&session.dir().join("released/archive/objects"), &session.dir().join("objects"))?;
+    copy_folder(&session.dir().join("released/archive/objects"), &session.dir().join("objects"))?;
     session.store(&session.dir().join("released/store"), &[])
 }
 

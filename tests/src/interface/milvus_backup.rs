@@ -3,12 +3,13 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_tests::files::copy_folder;
 use eyrie_tests::place::wait_until;
 use serde_json::Value;
 
 use super::Observations;
 use super::http_log::HttpLog;
-use super::milvus::Milvus;
+use super::milvus::{start_empty, start_with_birds};
 use super::session::{LIMIT, Running, Session, unpack};
 
 /// Ports of Milvus, of another one, of the first one's management interface, and of the REST interface.
@@ -90,11 +91,11 @@ pub(crate) fn observe() -> Result<Observations> {
     let mut session = Session::new("milvus-backup")?;
     unpack(session.dir())?;
     let dir = session.dir().to_owned();
-    copy(&dir.join("released/archive/objects"), &dir.join("objects"))?;
+    copy_folder(&dir.join("released/archive/objects"), &dir.join("objects"))?;
     settings(&dir, "backup.yaml", MILVUS, "objects", "released/backup")?;
     settings(&dir, "to.yaml", OTHER, "other", "other-backup")?;
-    let _milvus = Milvus::start(&session.place, MILVUS, &dir.join("objects"), false)?;
-    let _other = Milvus::start(&session.place, OTHER, &dir.join("other"), true)?;
+    let _milvus = start_with_birds(&session.place, MILVUS, &dir.join("objects"))?;
+    let _other = start_empty(&session.place, OTHER, &dir.join("other"))?;
     let _management = HttpLog::start(&session.place, MANAGEMENT)?;
     session.run_all(COMMANDS)?;
     sealed(&mut session)?;
@@ -155,15 +156,4 @@ fn settings(dir: &Path, name: &str, port: u16, objects: &str, backup: &str) -> R
     );
     std::fs::create_dir_all(dir.join(objects))?;
     Ok(std::fs::write(dir.join(name), text)?)
-}
-
-/// Copies a folder.
-pub(super) fn copy(from: &Path, to: &Path) -> Result<()> {
-    std::fs::create_dir_all(to)?;
-    for entry in std::fs::read_dir(from)? {
-        let (entry, to) = (entry?.path(), to.to_owned());
-        let to = to.join(entry.file_name().context("a name")?);
-        if entry.is_dir() { copy(&entry, &to)? } else { std::fs::copy(&entry, &to).map(drop)? }
-    }
-    Ok(())
 }
