@@ -139,13 +139,15 @@ fn a_silent_replica_raises_an_alarm_and_delays_no_other() -> Result<()> {
 }
 
 /// An agent; killed on drop.
-pub(crate) struct Agent(Process);
+pub(crate) struct Agent {
+    _process: Process,
+}
 
 impl Agent {
     pub(crate) fn start(milvus: &SmallMilvus) -> Result<Self> {
         let log = fs::File::create(milvus.path("agent.log"))?;
         let mut command = milvus.eyrie.agent(&["--config", "eyrie.yaml"])?;
-        Ok(Self(command.current_dir(milvus.path("")).stdout(Stdio::null()).stderr(log).spawn()?.into()))
+        Ok(Self { _process: command.current_dir(milvus.path("")).stdout(Stdio::null()).stderr(log).spawn()?.into() })
     }
 
     /// Starts it, and waits until it has become the archive's writer.

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::mpsc::{Receiver, sync_channel};
 
 use anyhow::{Context, Result, ensure};
 use eyrie_api::milvus::CollectionSchema;
@@ -81,7 +81,7 @@ impl Scene {
 
         let logs = milvus.path("milvus/objects/insert_log");
         let collection = read_only_id(&logs)?;
-        let (sender, written) = channel();
+        let (sender, written) = sync_channel(100);
         let state = State {
             version: "v2.3.5",
             collections: [("birds".to_owned(), describe_birds(collection))].into(),

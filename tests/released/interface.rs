@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use eyrie_tests::verdict::Verdict;
 
-use self::interface::{Observations, agent, backup, milvus_backup, plain, settings, store, time_travel, upkeep};
+use self::observed::{Observations, agent, backup, milvus_backup, plain, settings, store, time_travel, upkeep};
 
 #[path = "../src/interface/mod.rs"]
-mod interface;
+mod observed;
 
 #[test]
 fn etcds_commands_routes_and_metrics_are_those_of_earlier_releases() -> Verdict {

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::Sender;
+use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use anyhow::Result;
@@ -54,7 +54,7 @@ pub struct State {
     /// The collections that were flushed, in order.
     pub flushed: Vec<String>,
     /// Gets the columns of each insert and upsert.
-    pub written: Option<Sender<Vec<Vec<u8>>>>,
+    pub written: Option<SyncSender<Vec<Vec<u8>>>>,
 }
 
 #[derive(Clone, Default)]
@@ -110,7 +110,7 @@ impl Shared {
 
     fn receive(&self, columns: Vec<Vec<u8>>) -> Answer<pb::MutationResult> {
         let receiver = self.lock().written.clone().ok_or_else(|| Status::unimplemented("the test expects no rows"))?;
-        receiver.send(columns).map_err(|error| Status::internal(error.to_string()))?;
+        receiver.try_send(columns).map_err(|error| Status::internal(error.to_string()))?;
         let now = std::time::UNIX_EPOCH.elapsed().map_err(|error| Status::internal(error.to_string()))?;
         Ok(Response::new(pb::MutationResult { timestamp: (now.as_millis() as u64) << 18, ..Default::default() }))
     }
