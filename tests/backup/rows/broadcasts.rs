@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use eyrie_test_support::{assert_says, phrase};
+use eyrie_test_support::{assert_says, phrase, says};
 use eyrie_tests::load::Rng;
 use eyrie_tests::milvus::Storage;
 use eyrie_tests::small_milvus::Message;
@@ -181,6 +181,10 @@ fn expect_that_the_queue_is_not_kept(scene: &Scene) -> Result<()> {
     let advice = eyrie_tests::runbook::list_advice(&refusal).next().context("an advice")?;
     let report = scene.machine.run(advice)?;
     assert_says!(report, "broadcast_is_replayed");
+    // Whoever repeats a replayed truncate loses the rows after it.
+    let is_wrong =
+        |line: &str| says!(line, "truncate_is_named", "default.refilled") && says!(line, "repeat_the_change");
+    ensure!(!report.lines().any(is_wrong), "{report}");
     Ok(())
 }
 

@@ -45,7 +45,7 @@ pub(super) async fn make_plan(
     let mut step_context = describe_step_context(inputs, queue, &selection.found);
     let target = selection.objects.target.as_ref();
     let replay =
-        remarks.keep(rows::plan_replay(inputs, queue, &read.keys, &selection.found, target, &mut step_context).await?);
+        rows::plan_replay(inputs, queue, &read.keys, &selection.found, target, &mut step_context, &mut remarks).await?;
     remarks.warnings.extend(rows::warn_of_hidden_flushed_deletes(
         inputs,
         &read.keys,

@@ -100,7 +100,8 @@ pub(super) fn warn_of_hidden_flushed_deletes(
     warnings
 }
 
-/// Plans the replay for the Milvus whose queue is archived or known.
+/// Plans the replay for the Milvus whose queue is archived or known. The replay may replace an earlier warning in
+/// `remarks`: a change that was taken back is met again.
 pub(super) async fn plan_replay(
     inputs: &PlanInputs<'_>,
     queue: &QueueSurvey,
@@ -108,25 +109,25 @@ pub(super) async fn plan_replay(
     found: &[MilvusInstance],
     objects: Option<&ObjectTarget>,
     context: &mut StepContext,
-) -> Result<(PlannedReplay, Remarks)> {
-    let mut remarks = Remarks::default();
+    remarks: &mut Remarks,
+) -> Result<PlannedReplay> {
     let request = inputs.request;
     let line = inputs.timeline();
     if let Some(keys) = request.changes.as_ref().and_then(|changes| changes.replay_keys.clone()) {
-        return Ok((PlannedReplay { rows: None, keys: Some(keys) }, remarks));
+        return Ok(PlannedReplay { rows: None, keys: Some(keys) });
     }
     if line.rows.is_empty() && !queue.is_kept() && queue.rescued.is_none() {
-        return Ok((PlannedReplay::default(), remarks));
+        return Ok(PlannedReplay::default());
     }
     let Some(changes) = request.key_changes() else {
         remarks.notes.push(match request.metadata {
             None => "the row log is not used here: only a restore of the metadata replays unflushed writes".into(),
             Some(_) => "the row log is not used, because the keys are restored unmodified".into(),
         });
-        return Ok((PlannedReplay::default(), remarks));
+        return Ok(PlannedReplay::default());
     };
     let Some(one) = found.iter().find(|one| inputs.may_replay(&one.layout)) else {
-        return Ok((PlannedReplay::default(), remarks));
+        return Ok(PlannedReplay::default());
     };
 
     let prefix = inputs.setup().and_then(|setup| setup.milvus.get("woodpecker.meta.prefix"));
@@ -144,7 +145,7 @@ pub(super) async fn plan_replay(
     };
     if queue.is_kept() {
         let keys = planner.plan_kept(keys, (&mut remarks.warnings, &mut remarks.notes)).await?;
-        return Ok((PlannedReplay { rows: None, keys }, remarks));
+        return Ok(PlannedReplay { rows: None, keys });
     }
     let mut rows = planner.plan(keys, revisions::used_log_id(inputs.catalog), &mut remarks.warnings).await?;
     if let Some(rows) = &mut rows {
@@ -159,7 +160,7 @@ pub(super) async fn plan_replay(
         }
     }
     let keys = rows.as_ref().map(|rows| rows.keys.clone());
-    Ok((PlannedReplay { rows, keys }, remarks))
+    Ok(PlannedReplay { rows, keys })
 }
 
 /// The replay as the plan shows it.
