@@ -93,11 +93,14 @@ pub(super) async fn check_store_is_reached_or_lost(
 /// `None` for an archive that is missing or damaged: the plan fails on that too, and has more to say.
 ///
 /// # Errors
-/// The archive's server does not respond. It may respond again to the plan, which would then run without this check.
+/// The archive's server does not respond, or rejects the credentials. It may serve the plan a moment later, which would
+/// then run without this check.
 pub(super) fn unless_plan_explains<T>(reading: Result<T>) -> Result<Option<T>> {
+    use storage::ErrorKind::{Denied, Expired, Unavailable};
+
     match reading {
         Ok(value) => Ok(Some(value)),
-        Err(error) if error.kind == ErrorKind::Storage(storage::ErrorKind::Unavailable) => Err(error),
+        Err(error) if matches!(error.kind, ErrorKind::Storage(Unavailable | Denied | Expired)) => Err(error),
         Err(_) => Ok(None),
     }
 }
@@ -215,4 +218,20 @@ async fn dial(endpoint: &str) -> io::Result<()> {
         return UnixStream::connect(address.dialled()).await.map(drop);
     }
     TcpStream::connect(address.host_port().map_err(io::Error::other)?).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use storage::ErrorKind::{Denied, Expired, NotFound, Unavailable};
+
+    use super::*;
+
+    #[test]
+    fn only_a_lasting_failure_of_the_archive_is_left_to_the_plan() {
+        let is_left = |kind| unless_plan_explains::<()>(Err(Error::new(kind, "failed"))).is_ok();
+        for kind in [Unavailable, Denied, Expired] {
+            assert!(!is_left(ErrorKind::Storage(kind)), "{kind:?}");
+        }
+        assert!(is_left(ErrorKind::Storage(NotFound)) && is_left(ErrorKind::CatalogDamaged));
+    }
 }

@@ -87,9 +87,8 @@ async fn find_store_of_bucket(archive: &Archive, request: &Request) -> Result<Op
     let catalog = &reading.catalog;
 
     // The plan warns of settings that cannot be read.
-    let Ok(Some(setup)) = archive.read_setup(catalog, catalog.current().id, UnixMillis(i64::MAX)).await else {
-        return Ok(None);
-    };
+    let setup = archive.read_setup(catalog, catalog.current().id, UnixMillis(i64::MAX)).await;
+    let Some(setup) = unless_plan_explains(setup)?.flatten() else { return Ok(None) };
     let Ok(Config { source, milvus: Some(section), .. }) = setup.config() else { return Ok(None) };
     Ok(is_own_bucket(&section, request).then_some(source.endpoints))
 }
