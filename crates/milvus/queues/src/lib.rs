@@ -8,7 +8,8 @@
 //!    retries for a broker.
 //! 2. Add a variant to `QueueKind` in the crate `formats` (`metadata/queue.rs`), and to `QueueConfig` in `config.rs`. The compiler
 //!    then asks what the kind can do, how its IDs are ordered and numbered, and for its settings, commands and secret. The backup
-//!    decides by those answers.
+//!    decides by those answers. The compiler does not ask for `QueueKind::from_number`, for the parser of addresses, or where
+//!    Milvus's setting `mq.type` is compared: search for `"pulsar"`.
 //! 3. In the crate `deployment`, add a variant to `Queue` in `settings/queue.rs`, read it from Milvus's settings there, and list
 //!    these settings in `settings/table.rs`.
 //! 4. Describe it in docs/format/queues.md and docs/rows.md.
