@@ -4,7 +4,8 @@ usage: milvus_undo.py HOST:PORT run FOLDER SEED…      each in a collection of 
        milvus_undo.py HOST:PORT compare FOLDER SEED…  again, with the models that `run` has saved
 
 FOLDER has `bin/eyrie`, `eyrie.yaml` and the state directory `eyrie`. The model knows only what this script has written:
-a key has its last good write, or else its state before the mistake.
+a key has its last good write, or else its state before the mistake. A key that is new in the mistake has its first row,
+unless the undo removes inserts.
 """
 
 import json
@@ -112,8 +113,10 @@ def run(folder, seed, clock):
 
     before, from_ms = dict(writer.rows), clock.find_gap()
     writer.write(list(range(OLD_KEYS, OLD_KEYS + 50)))
+    first_rows = writer.rows | before
     for _ in range(5):
         writer.change(everything[:OLD_KEYS], 200, in_partition=dice.random() < 0.3)
+        first_rows = writer.rows | first_rows
     changed = [number for number in everything if before.get(number) != writer.rows.get(number)]
     to_ms = clock.find_gap()
 
@@ -126,10 +129,11 @@ def run(folder, seed, clock):
     words += ["--yes", "-w", "json"] + ["--inserts"] * removes_inserts
     report = undo_beside_writes(folder, words, writer, changed)
 
-    undone = [number for number in changed if number not in writer.touched and (removes_inserts or number in before)]
+    wanted = before if removes_inserts else first_rows
+    undone = [number for number in everything if number not in writer.touched and wanted.get(number) != writer.rows.get(number)]
     assert undone, "the seed undoes nothing"
     model = {number: row for number, row in writer.rows.items() if number not in undone}
-    model.update({number: before[number] for number in undone if number in before})
+    model.update({number: wanted[number] for number in undone if number in wanted})
     compare(seed, model)
 
     is_reversed = dice.random() < 0.4
