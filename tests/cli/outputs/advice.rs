@@ -15,8 +15,8 @@ use regex::Regex;
 
 /// Fewer would mean that the collection is broken.
 const COMMANDS_MIN: usize = 200;
-/// Folders whose messages may name a flag without its command, and the commands that print them.
-const FLAGS_OF: [(&str, &[&str]); 12] = [
+/// Folders whose messages may name a flag without its command, and the commands that print them. The first match counts.
+const FLAGS_OF: [(&str, &[&str]); 13] = [
     ("crates/milvus/client/", &["milvus-backup"]),
     ("crates/milvus/logical/", &["milvus-backup"]),
     ("crates/cli/src/milvus_backup/", &["milvus-backup"]),
@@ -27,6 +27,7 @@ const FLAGS_OF: [(&str, &[&str]); 12] = [
     ("crates/backup/source/", &["backup", "agent", "serve"]),
     ("crates/backup/capture/", &["backup", "agent", "serve"]),
     ("crates/backup/restore/", &["backup", "agent", "serve"]),
+    ("crates/backup/agent/src/doctor/", &["doctor", "ctl", "serve"]),
     ("crates/backup/agent/", &["backup", "agent", "serve"]),
     ("crates/cli/src/backup/", &["backup", "serve"]),
 ];

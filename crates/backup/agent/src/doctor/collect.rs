@@ -297,7 +297,7 @@ fn names_port(words: &[String], port: u16) -> bool {
     urls.split(',').any(|url| Address::new(url.trim()).host_port().is_ok_and(|(_, named)| named == port))
 }
 
-/// The value of a flag in a command line: `--flag value` or `--flag=value`, with one or two dashes.
+/// The value of a flag in a command line: `--name value` or `--name=value`, with one or two dashes.
 fn value_of(words: &[String], flag: &str) -> Option<String> {
     words.iter().enumerate().find_map(|(at, word)| {
         let rest = word.trim_start_matches('-').strip_prefix(flag)?;

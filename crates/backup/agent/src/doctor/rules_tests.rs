@@ -1,5 +1,7 @@
 //! A healthy cluster has no findings, and each problem has its own finding.
 
+use eyrie_milvus_formats::UnsupportedLayout;
+
 use super::*;
 use crate::doctor::model::{ClientFlags, Metadata, Milvus};
 

@@ -35,12 +35,33 @@ pub(super) fn opened(flags: &Open, opened: &Opened, at: &Addresses, access: &Acc
         text +=
             &format!("  rows      up to {}; Milvus replays the rows that it had not flushed\n", until_ms.to_readable());
     }
+    text += &describe_start_of_milvus(opened);
+    if bytes.is_none() {
+        text += "\nChecking whether the archive has all objects; the result will be printed here.";
+    }
+    text += "\nThe archive and the source are not changed. ";
+    text += match flags.keep {
+        Some(_) => "Press Ctrl-C to stop; run the same command to continue later.",
+        None => "Ctrl-C stops and discards all writes; start with --keep DIR to keep them.",
+    };
+    let event = json!({
+        "event": "opened", "revision": revision, "timeline": timeline, "at_ms": state.at_ms, "etcd": etcd, "s3": s3,
+        "bucket": access.bucket, "root_path": state.root_path, "access_key": access.access_key,
+        "secret_key": secret_key, "objects": objects, "bytes": bytes.unwrap_or(0), "is_checked": bytes.is_some(),
+        "milvus": state.milvus,
+        "lacks_objects": state.lacks_objects, "rows_until_ms": state.rows_until_ms, "directory": opened.path().to_string_lossy(),
+    });
+    print(flags, &event, &text);
+}
+
+fn describe_start_of_milvus(opened: &Opened) -> String {
+    let state = opened.state();
     let start = if state.lacks_objects {
         format!("{LACKS_OBJECTS}\nTo use the other collections, start Milvus")
     } else {
         "Start Milvus".into()
     };
-    text += &match (state.milvus.first(), &state.root_path) {
+    let mut text = match (state.milvus.first(), &state.root_path) {
         (None, _) => String::new(),
         (Some(_), None) => {
             "\nThe archive has no objects, so no Milvus can run on it. Never start a Milvus with this store and the \
@@ -68,22 +89,7 @@ pub(super) fn opened(flags: &Open, opened: &Opened, at: &Addresses, access: &Acc
             printable(&first.root)
         );
     }
-    if bytes.is_none() {
-        text += "\nChecking whether the archive has all objects; the result will be printed here.";
-    }
-    text += "\nThe archive and the source are not changed. ";
-    text += match flags.keep {
-        Some(_) => "Press Ctrl-C to stop; run the same command to continue later.",
-        None => "Ctrl-C stops and discards all writes; start with --keep DIR to keep them.",
-    };
-    let event = json!({
-        "event": "opened", "revision": revision, "timeline": timeline, "at_ms": state.at_ms, "etcd": etcd, "s3": s3,
-        "bucket": access.bucket, "root_path": state.root_path, "access_key": access.access_key,
-        "secret_key": secret_key, "objects": objects, "bytes": bytes.unwrap_or(0), "is_checked": bytes.is_some(),
-        "milvus": state.milvus,
-        "lacks_objects": state.lacks_objects, "rows_until_ms": state.rows_until_ms, "directory": opened.path().to_string_lossy(),
-    });
-    print(flags, &event, &text);
+    text
 }
 
 pub(super) fn checked(flags: &Open, checked: &CheckedObjects) {

@@ -171,6 +171,47 @@ pub struct ObjectsPlan {
     pub creates_bucket: bool,
 }
 
+impl RestorePlan {
+    fn write_objects(&self, f: &mut fmt::Formatter<'_>, objects: &ObjectsPlan) -> fmt::Result {
+        if objects.creates_bucket {
+            writeln!(f, "  creates the bucket {}, which does not exist", objects.to)?;
+        }
+        if let Some(shard) = objects.shard {
+            writeln!(f, "  only shard {shard} of the objects, and no metadata")?;
+        }
+        let below = match objects.prefix.as_str() {
+            "" => String::new(),
+            prefix => format!(" under `{prefix}`"),
+        };
+        writeln!(
+            f,
+            "  objects: {} to copy ({}) to {}{below}; {} of {} already exist",
+            objects.copy,
+            byte_size(objects.copy_bytes),
+            objects.to,
+            objects.present,
+            objects.wanted
+        )?;
+        if !objects.server.is_empty() {
+            writeln!(f, "    on the server {}", objects.server)?;
+        }
+        if objects.replaced > 0 {
+            let count = objects.replaced;
+            writeln!(f, "    left out: {count} of replaced segments and deleted indexes, which Milvus does not need")?;
+        }
+        if let Some(secs) = self.objects_secs
+            && objects.copy > 0
+        {
+            writeln!(
+                f,
+                "  copying takes about {}, estimated from how fast the metadata was read",
+                duration(secs * 1000)
+            )?;
+        }
+        Ok(())
+    }
+}
+
 impl fmt::Display for RestorePlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.warnings)?;
@@ -197,44 +238,7 @@ impl fmt::Display for RestorePlan {
             writeln!(f, "  the restored etcd starts at revision {revision}; earlier revisions count as compacted")?;
         }
         if let Some(objects) = &self.objects {
-            if objects.creates_bucket {
-                writeln!(f, "  creates the bucket {}, which does not exist", objects.to)?;
-            }
-            if let Some(shard) = objects.shard {
-                writeln!(f, "  only shard {shard} of the objects, and no metadata")?;
-            }
-            let below = match objects.prefix.as_str() {
-                "" => String::new(),
-                prefix => format!(" under `{prefix}`"),
-            };
-            writeln!(
-                f,
-                "  objects: {} to copy ({}) to {}{below}; {} of {} already exist",
-                objects.copy,
-                byte_size(objects.copy_bytes),
-                objects.to,
-                objects.present,
-                objects.wanted
-            )?;
-            if !objects.server.is_empty() {
-                writeln!(f, "    on the server {}", objects.server)?;
-            }
-            if objects.replaced > 0 {
-                let count = objects.replaced;
-                writeln!(
-                    f,
-                    "    left out: {count} of replaced segments and deleted indexes, which Milvus does not need"
-                )?;
-            }
-            if let Some(secs) = self.objects_secs
-                && objects.copy > 0
-            {
-                writeln!(
-                    f,
-                    "  copying takes about {}, estimated from how fast the metadata was read",
-                    duration(secs * 1000)
-                )?;
-            }
+            self.write_objects(f, objects)?;
         }
         self.rows.iter().try_for_each(|rows| write!(f, "{rows}"))?;
         for milvus in &self.milvus {
