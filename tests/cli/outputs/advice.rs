@@ -27,7 +27,7 @@ const FLAGS_OF: [(&str, &[&str]); 13] = [
     ("crates/backup/source/", &["backup", "agent", "serve"]),
     ("crates/backup/capture/", &["backup", "agent", "serve"]),
     ("crates/backup/restore/", &["backup", "agent", "serve"]),
-    ("crates/backup/agent/src/doctor/", &["doctor", "ctl", "serve"]),
+    ("crates/backup/agent/src/doctor/", &["doctor", "backup", "ctl", "serve"]),
     ("crates/backup/agent/", &["backup", "agent", "serve"]),
     ("crates/cli/src/backup/", &["backup", "serve"]),
 ];
