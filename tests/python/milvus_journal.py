@@ -27,6 +27,8 @@ from milvus_rows import retry
 from pymilvus import Collection, CollectionSchema, DataType, FieldSchema, connections, utility
 
 DIM = 4
+# The collections of which a restore has warned that Milvus had written inserts to its queue twice.
+SENT_TWICE: set[str] = set()
 TIMEOUT = 15
 PAUSE = 0.15
 INDEX = {"index_type": "FLAT", "metric_type": "L2", "params": {}}
@@ -163,7 +165,8 @@ def count_applied(name, operations):
     unknown_steps = {operation["step"] for operation in failed}
     found = read_rows(name)
     duplicates = found.count((None, None))
-    assert duplicates <= len(unknown_keys), f"{name} has {duplicates} rows with the primary key of another"
+    is_explained = duplicates <= len(unknown_keys) or name in SENT_TWICE
+    assert is_explained, f"{name} has {duplicates} rows with the primary key of another"
     found = {key: step for key, step in found if key is not None and key not in unknown_keys and step not in unknown_steps}
 
     rows, matches, nearest = {}, [0] * (not found), (len(found), 0, [])

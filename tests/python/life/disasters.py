@@ -76,6 +76,8 @@ def lose_and_recover(app: Application, operator: Operator, parts: list[Part], do
     report = operator.recover(choose_first_command(parts))
     if "with these settings" in report:
         assert ("mq.enablePursuitMode: false" in report) == (app.release < (2, 4, 6))
+    for names in re.findall(r"the kept message queue contains some inserts into (.*?) twice", report):
+        milvus_journal.SENT_TWICE.update(re.findall(r"default\.(\w+)", names))
     check_recovered(app, operator, catalog, kept_ms, doomed_next, find_end_of_row_log(report))
 
 
