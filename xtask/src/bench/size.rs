@@ -6,11 +6,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::SystemTime;
 
 use anyhow::{Context, Result, bail};
 
-use super::agent::{Agent, unix_secs};
+use super::agent::Agent;
 use super::milvus::Milvus;
 use super::sides::Side;
 use super::usage;
@@ -28,7 +27,8 @@ restic must be on the PATH. EYRIE_MILVUS_HOME names the folder of a Milvus 2.6 o
 Milvus 2.3 runs, which does not sort its segments. EYRIE_BIN names another binary.";
 
 const VECTOR_BYTES: u64 = 256 * 4;
-/// Arguments: address, rows, `random` or `ascending`. Prints the IDs of the segments that serve the rows in the end.
+/// Arguments: address, rows, `random` or `ascending`. Prints the time just before its last write, and the IDs of the
+/// segments that serve the rows in the end.
 const LOAD: &str = "\
 import sys, time
 import numpy as np
@@ -46,6 +46,7 @@ for batch in np.array_split(keys, 8):
         collection.insert([part.tolist(), random.random((len(part), 256), dtype=np.float32)])
     collection.flush(timeout=600)
     time.sleep(10)
+last_write = time.time()
 collection.delete(f'id in {list(range(rows // 7))}')
 collection.flush(timeout=600)
 def settle():
@@ -60,7 +61,7 @@ for _ in range(2):
     collection.compact()
     collection.wait_for_compaction_completed(timeout=600)
     segments = settle()
-print(*segments)
+print(last_write, *segments)
 ";
 
 struct Options {
@@ -129,9 +130,10 @@ fn load(options: &Options, eyrie: &Path, dir: &Path) -> Result<Vec<String>> {
     let agent = Agent::start(eyrie, dir, &etcd.address.to_string(), &queue)?;
 
     let order = if options.has_random_keys { "random" } else { "ascending" };
-    let served = milvus.python(LOAD, &[options.rows.to_string(), order.to_owned()])?;
-    agent.await_marks(unix_secs(SystemTime::now())?)?;
-    Ok(served.split_whitespace().map(str::to_owned).collect())
+    let printed = milvus.python(LOAD, &[options.rows.to_string(), order.to_owned()])?;
+    let mut words = printed.split_whitespace();
+    agent.await_marks(words.next().context("the time of the last write")?.parse()?)?;
+    Ok(words.map(str::to_owned).collect())
 }
 
 fn print_results(options: &Options, dir: &Path, served: &[String]) -> Result<()> {
