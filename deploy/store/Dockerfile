@@ -24,7 +24,7 @@ RUN for name in etcd etcdctl etcdutl milvus-backup; do ln -s eyrie /usr/local/bi
     && install -d -m 0700 /etcd-data
 ARG EYRIE_COMMIT
 LABEL org.opencontainers.image.title="Eyrie" \
-      org.opencontainers.image.version="0.3.0" \
+      org.opencontainers.image.version="0.4.0" \
       org.opencontainers.image.revision="$EYRIE_COMMIT"
 # For a member that is given no data directory: etcd's default would be lost with the container.
 ENV EYRIE_DEFAULT_DATA_DIR=/etcd-data
