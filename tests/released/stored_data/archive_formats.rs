@@ -33,8 +33,8 @@ fn heavy_version_0_1_uses_format_1_and_refuses_format_3_by_name() -> Result<()> 
 }
 
 #[test]
-fn heavy_the_earlier_release_uses_format_2_and_refuses_format_3_by_name() -> Result<()> {
-    use_and_refuse(&Program::earlier()?, 2)
+fn heavy_release_0_2_uses_format_2_and_refuses_format_3_by_name() -> Result<()> {
+    use_and_refuse(&Program::version_0_2()?, 2)
 }
 
 #[test]

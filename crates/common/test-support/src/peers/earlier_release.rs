@@ -14,7 +14,9 @@ use super::install::run;
 use crate::folders::{profile_dir, tests_dir};
 
 /// The newest release. Its members must work in one cluster with the present ones.
-pub(super) const NEWEST: &str = "e64d4f227ebd517cc7b1a84cd14f01349bda9c29";
+pub(super) const NEWEST: &str = "a12972d40001da4933cca59b3b398a70411d063c";
+/// The last release of version 0.2.0, which is the last one that cannot read archive format 3.
+pub(super) const VERSION_0_2: &str = "e64d4f227ebd517cc7b1a84cd14f01349bda9c29";
 /// The last release of version 0.1.0, for tests that need one of its faults or its formats.
 pub(super) const VERSION_0_1: &str = "cab8cf4baee64a97f13bff39b39e0c0ce2b8d828";
 
@@ -63,7 +65,7 @@ fn unpack_source(commit: &str, source: &Path) -> Result<()> {
     git.arg("-C").arg(tests_dir().join("..")).args(["archive", "--output"]).arg(&archive).arg(commit);
     run(&mut git).context(
         "earlier releases are built from this repository's history: run `git fetch --unshallow`, or name their \
-         programs in EYRIE_EARLIER and EYRIE_0_1",
+         programs in EYRIE_EARLIER, EYRIE_0_2 and EYRIE_0_1",
     )?;
     run(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(source))
 }

@@ -292,6 +292,11 @@ pub fn earlier_eyrie() -> Result<PathBuf> {
     released_eyrie("EYRIE_EARLIER", earlier_release::NEWEST)
 }
 
+/// The program of version 0.2.0: the one that `EYRIE_0_2` names, else one built from this repository's history.
+pub fn eyrie_0_2() -> Result<PathBuf> {
+    released_eyrie("EYRIE_0_2", earlier_release::VERSION_0_2)
+}
+
 /// The program of version 0.1.0: the one that `EYRIE_0_1` names, else one built from this repository's history.
 pub fn eyrie_0_1() -> Result<PathBuf> {
     released_eyrie("EYRIE_0_1", earlier_release::VERSION_0_1)

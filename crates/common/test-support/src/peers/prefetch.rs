@@ -21,6 +21,7 @@ const STANDARD: &[Fetch] =
 /// The slowest come first.
 const HEAVY: &[Fetch] = &[
     peers::earlier_eyrie,
+    peers::eyrie_0_2,
     peers::eyrie_0_1,
     || Broker::Pulsar.fetch(),
     peers::pods,
