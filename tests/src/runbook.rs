@@ -53,7 +53,8 @@ impl Runbook {
     pub fn block(&self, after: &str) -> Result<String> {
         let (_, rest) = self.text.split_once(after).with_context(|| format!("the page does not say `{after}`"))?;
         let block = rest.split("```").nth(1).with_context(|| format!("no commands follow `{after}`"))?;
-        Ok(block.trim().to_owned())
+        let (_language, lines) = block.split_once('\n').context("a block without lines")?;
+        Ok(lines.trim().to_owned())
     }
 
     /// Checks that the block after these words is this output, apart from times, IDs and revisions. With `EYRIE_BLESS`, it
