@@ -174,7 +174,7 @@ fn milvus(source: &Program) -> Result<()> {
     Ok(())
 }
 
-/// What docs/design/encryption.md says: the standard tools open what is stored, and nobody else's envelope is taken for ours.
+/// What docs/dev/design/encryption.md says: the standard tools open what is stored, and nobody else's envelope is taken for ours.
 #[test]
 fn heavy_the_age_tool_decrypts_stored_files_and_forged_ones_are_rejected() -> Verdict {
     Ok(envelopes(&Program::upstream()?)?)

@@ -1,4 +1,4 @@
-// Reads the committed requests from Eyrie's log, by docs/format/wal.md and command.md. The checker replays them to know
+// Reads the committed requests from Eyrie's log, by docs/dev/format/wal.md and command.md. The checker replays them to know
 // what watches and reads of the past must return, and which of the calls without an answer took effect.
 
 package judges

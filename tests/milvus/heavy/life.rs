@@ -1,7 +1,7 @@
 //! The life of a real Milvus, from a seed: calls of its client, mistakes, and the loss of its parts. `tests/python/life` draws
 //! and judges them. This file gives each seed a machine, and starts and kills the programs that the script asks for.
 //!
-//! `EYRIE_SEED` names the first seed, and `EYRIE_SEEDS` their number. `docs/design/testing.md` has the other variables.
+//! `EYRIE_SEED` names the first seed, and `EYRIE_SEEDS` their number. `docs/dev/testing.md` has the other variables.
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixListener;

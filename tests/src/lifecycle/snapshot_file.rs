@@ -1,4 +1,4 @@
-//! Reads the live keys and the users of an etcd snapshot file (`docs/format/snapshot.md`).
+//! Reads the live keys and the users of an etcd snapshot file (`docs/dev/format/snapshot.md`).
 
 use std::collections::BTreeSet;
 
