@@ -44,18 +44,22 @@ fn etcd_lost_keeps_the_queue_then_restores_a_store_that_restarted_empty() -> Res
 fn etcd_lost_restores_a_cluster_and_upstream_etcd() -> Result<()> {
     let mut machine = machine_with_backup(&Program::upstream()?)?;
     let schemas = pairs(&machine, SCHEMAS)?;
-    let page = Runbook::read("etcd-lost.md")?;
-    machine.stop_and_move_aside(&page)?;
+    let page = Runbook::read_page("restore.md")?;
+    machine.stop_and_move_aside()?;
 
-    machine.run_expecting(&page.block_with("For a cluster", "--keep-queue")?, RESTORED)?;
+    let for_etcd = page.block("## Restore a cluster")?;
+    let for_eyrie = for_etcd.replace("members --data-dir-format etcd", "eyrie-members");
+    machine.run_expecting(&for_eyrie.replace("--into-existing", "--metadata-only --keep-queue"), RESTORED)?;
+    machine.run_expecting(&for_etcd, RESTORED)?;
     for member in ["a", "b", "c"] {
         assert!(machine.path("eyrie-members").join(member).join("eyrie").is_file(), "{member}");
+        assert!(machine.path("members").join(member).join("member/snap/db").is_file(), "{member}");
     }
 
-    machine.run_expecting(&page.block("For etcd's tools")?, RESTORED)?;
+    machine.run_expecting(&page.block("For etcd's tools")?.replace("--into-existing", "--metadata-only"), RESTORED)?;
     machine.start_store("etcd --data-dir /var/lib/etcd")?;
     assert_eq!(pairs(&machine, SCHEMAS)?, schemas);
-    machine.resume_backup(&page)
+    machine.resume_backup()
 }
 
 #[test]
@@ -72,16 +76,16 @@ fn objects_lost_restores_missing_and_damaged_objects_and_a_missing_bucket() -> R
         }
     }
     std::fs::write(bucket.join("insert_log/newer"), "written since")?;
-    machine.follow_objects_lost()?;
+    machine.restore_objects()?;
     let mut after = files(&bucket)?;
     ensure!(after.remove("insert_log/newer").is_some(), "the restore deleted an object");
     ensure!(after == before, "the bucket differs");
 
     std::fs::remove_dir_all(&bucket)?;
-    machine.follow_objects_lost()?;
+    machine.restore_objects()?;
     ensure!(files(&bucket)? == before, "the recreated bucket differs");
 
-    let into_new_bucket = Runbook::read("objects-lost.md")?.block("Or into a new bucket")?;
+    let into_new_bucket = Runbook::read("objects-lost.md")?.inline("eyrie restore --objects-only")?;
     machine.run(&into_new_bucket.replace("s3://", "/var/lib/"))?;
     ensure!(files(&machine.path("milvus-new"))? == before, "the new bucket differs");
     Ok(())
@@ -110,14 +114,13 @@ fn all_lost_restores_without_a_bucket_then_past_a_store_that_restarted_empty() -
 fn all_lost_restores_upstream_etcd() -> Result<()> {
     let mut machine = machine_with_backup(&Program::upstream()?)?;
     let before = state(&machine)?;
-    let page = Runbook::read("all-lost.md")?;
-    machine.stop_and_move_aside(&page)?;
+    machine.stop_and_move_aside()?;
     machine.run("rm -r objects")?;
 
-    machine.run(&page.block("For etcd's tools")?)?;
+    machine.run(&Runbook::read_page("restore.md")?.block("For etcd's tools")?)?;
     machine.start_store("etcd --data-dir /var/lib/etcd")?;
     ensure!(state(&machine)? == before, "the restore differs");
-    machine.resume_backup(&page)
+    machine.resume_backup()
 }
 
 #[test]
@@ -131,7 +134,7 @@ fn objects_lost_leads_to_all_lost_if_the_archive_lacks_an_object() -> Result<()>
         .run(r"printf '\010\144\022\004\010\001\060\004' | etcdctl put by-dev/meta/datacoord-meta/binlog/1/2/3/100")?;
     machine.run("rm -r objects")?;
 
-    let (_, report) = machine.try_run(&Runbook::read("objects-lost.md")?.block("Into Milvus's bucket")?)?;
+    let (_, report) = machine.try_run("eyrie restore --objects-only --into-existing")?;
     ensure!(!says!(report, "start_milvus"), "{report}");
 
     machine.follow_all_lost("")?;

@@ -133,17 +133,14 @@ fn an_archive_is_made_verified_held_expired_and_rebuilt() -> Result<()> {
 #[test]
 fn a_point_in_time_is_restored_in_shards_and_drilled() -> Result<()> {
     let machine = start_machine(&Program::under_test()?)?;
-    machine.run(&for_all_shards(&Runbook::read_page("backup.md")?.block("### The first backup in shards")?)?)?;
+    machine.run(&for_all_shards("eyrie backup take --shard 1/8\neyrie backup take")?)?;
     let revision = machine.run_json("etcdctl get none -w json")?["header"]["revision"].to_string();
 
-    let page = Runbook::read_page("restore.md")?;
+    let restore = Runbook::read_page("restore.md")?.block("## Restore in shards")?.replace("4711", &revision);
     machine.run("rm -r objects; mkdir objects")?;
-    let restore = for_all_shards(&page.block("### Shards")?.replace("4711", &revision))?;
-    machine.run_expecting(&restore, RESTORED)?;
-    machine.run(&page.block("## Drill")?.replace("birds", "collection"))?;
-
-    let listing = page.block("## Single objects")?.replace("4711", &revision).replace("files/", "");
-    machine.run_expecting(listing.lines().next().unwrap_or_default(), "insert_log/").map(drop)
+    machine.run_expecting(&for_all_shards(&restore)?, RESTORED)?;
+    machine.run("eyrie backup drill --command 'etcdctl get --prefix by-dev/meta | grep -q collection'")?;
+    machine.run_expecting(&format!("eyrie backup ls insert_log/ --at {revision}"), "insert_log/").map(drop)
 }
 
 #[test]

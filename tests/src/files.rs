@@ -1,17 +1,10 @@
-//! Reads folders, fixtures, and pages of the documentation.
+//! Reads folders and fixtures.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-
-/// The commands in the blocks of a page, each on one line.
-pub fn commands(page: &str) -> Vec<String> {
-    let blocks = page.split("```").skip(1).step_by(2);
-    let text: String = blocks.map(|block| block.replace("\\\n", " ") + "\n").collect();
-    text.lines().map(str::trim).filter(|line| line.starts_with("eyrie ")).map(str::to_owned).collect()
-}
 
 /// All files below a folder, by their path in it; without the records that a restore leaves beside its objects.
 pub fn files(folder: &Path) -> Result<BTreeMap<String, Vec<u8>>> {

@@ -22,8 +22,10 @@ use crate::{peers, recorded_milvus};
 
 /// The store's address within the machine.
 pub const ENDPOINT: &str = "127.0.0.1:2379";
-/// The store's data directory, as the pages name it.
+/// The store's data directory.
 pub const DATA_DIR: &str = "/var/lib/eyrie-store/data";
+/// The data directory that the runbooks name.
+const DATA_DIR_OF_RUNBOOKS: &str = "/var/lib/etcd";
 /// How the report of a restore begins.
 pub const RESTORED: &str = "Restored and verified: ";
 /// How long a command or a wait may take.
@@ -57,25 +59,32 @@ impl Runbook {
         Ok(lines.trim().to_owned())
     }
 
-    /// Checks that the block after these words is this output, apart from times, IDs and revisions. With `EYRIE_BLESS`, it
-    /// writes the output there.
-    pub fn check_transcript(&self, after: &str, output: &str, machine: &Machine) -> Result<()> {
-        let output = output.trim().replace(&machine.path("").display().to_string(), "/var/lib/");
-        let shown = self.block(after)?;
-        let varying = Regex::new(concat!(
-            // the rows end before the keys only if the last backup has taken long enough
-            r"\n  inserts and deletes after \S+ the restored rows end at that time|",
-            // the headline has its second time only if that is in another second
-            r"(, with its inserts and deletes up to )?\d{4}-\d\d-\d\d [\d:]+ UTC|",
-            r"\d{4}-\d\d-\d\dT[\d:.]+Z|\d{10,}|settings-\w+|revision \d+|[\d.]+ (s|seconds?|ms|[KM]?i?B)\b",
-        ))?;
-        if varying.replace_all(&shown, "") == varying.replace_all(&output, "") {
-            return Ok(());
-        }
+    /// The first command that begins with these words, and stands in backticks within a sentence.
+    pub fn inline(&self, start: &str) -> Result<String> {
+        let (_, rest) = self.text.split_once(&format!("`{start}")).with_context(|| format!("no command `{start}`"))?;
+        let (rest, _) = rest.split_once('`').context("the closing backtick")?;
+        Ok(format!("{start}{rest}"))
+    }
 
-        ensure!(std::env::var_os("EYRIE_BLESS").is_some(), "{} must show:\n{output}", self.path.display());
-        let (before, rest) = self.text.split_at(self.text.find(after).context("the words")?);
-        Ok(std::fs::write(&self.path, before.to_owned() + &rest.replacen(&shown, &output, 1))?)
+    /// Checks that this output has the lines of the first `text` block after these words, in their order.
+    ///
+    /// Numbers, times and the lengths of spaces may differ, `…` stands for any text, and the output may have more lines.
+    pub fn check_sample(&self, after: &str, output: &str, machine: &Machine) -> Result<()> {
+        let (_, rest) = self.text.split_once(after).with_context(|| format!("the page does not say `{after}`"))?;
+        let sample = rest.split_once("```text\n").and_then(|(_, rest)| rest.split("```").next());
+        let sample = sample.with_context(|| format!("no sample follows `{after}`"))?;
+        let output = output.replace(&machine.path("").display().to_string(), "/var/lib/");
+
+        let (number, spaces) = (Regex::new(r"\d+([.,:]\d+)*")?, Regex::new(" +")?);
+        let mask = |line: &str| spaces.replace_all(&number.replace_all(line.trim(), "0"), " ").into_owned();
+        let mut printed = output.lines().map(mask);
+        for line in sample.lines().filter(|line| !matches!(line.trim(), "" | "…")) {
+            let parts: Vec<String> = mask(line).split('…').map(regex::escape).collect();
+            let pattern = Regex::new(&format!("^{}$", parts.join(".*")))?;
+            let is_printed = printed.any(|candidate| pattern.is_match(&candidate));
+            ensure!(is_printed, "{} shows `{line}`, but the output is:\n{output}", self.path.display());
+        }
+        Ok(())
     }
 
     /// As [`Runbook::block`], with flags added to its last command.
@@ -151,55 +160,50 @@ impl Machine {
 
     /// Follows `etcd-lost.md` for one member, until Milvus is to be started. Milvus must be stopped.
     pub fn follow_etcd_lost(&mut self, queue: Queue) -> Result<()> {
-        self.follow("etcd-lost.md", if queue == Queue::Keep { "--keep-queue" } else { "" }, queue)
+        self.recover(if queue == Queue::Keep { "--keep-queue" } else { "" }, queue)
     }
 
     /// Follows `all-lost.md` with these further flags and an empty queue, until Milvus is to be started.
+    ///
+    /// The machine still has its configuration, so that page refers to the steps of `etcd-lost.md`.
     pub fn follow_all_lost(&mut self, flags: &str) -> Result<()> {
-        self.follow("all-lost.md", flags, Queue::Empty)
+        Runbook::read("all-lost.md")?.block_with("## 2. Recover", flags)?;
+        self.recover(flags, Queue::Empty)
     }
 
-    /// Follows `objects-lost.md` into Milvus's own bucket. Milvus must be stopped.
-    pub fn follow_objects_lost(&self) -> Result<()> {
-        let page = Runbook::read("objects-lost.md")?;
-        self.run_expecting(&page.block("Check what is missing")?, ") to copy to ")?;
-        self.run_expecting(&page.block("Into Milvus's bucket")?, "Start Milvus again")?;
-        self.run(&page.block("confirm that it is complete")?).map(drop)
+    /// Restores the objects into Milvus's own bucket. Milvus must be stopped.
+    pub fn restore_objects(&self) -> Result<()> {
+        self.run_expecting("eyrie restore --objects-only --into-existing --dry-run", ") to copy to ")?;
+        self.run_expecting("eyrie restore --objects-only --into-existing", "Start Milvus again")?;
+        self.run("eyrie backup check").map(drop)
     }
 
-    /// Stops the backup and the store, and moves the data directory aside if it exists.
-    pub fn stop_and_move_aside(&mut self, page: &Runbook) -> Result<()> {
+    /// Stops the backup and the store, and moves the data directory aside if it exists, as `etcd-lost.md` says.
+    pub fn stop_and_move_aside(&mut self) -> Result<()> {
         self.stop()?;
         if self.path("eyrie-store/data").exists() {
-            self.run(&page.block("move it aside")?)?;
+            self.run(&Runbook::read("etcd-lost.md")?.block("move it aside")?.replace(DATA_DIR_OF_RUNBOOKS, DATA_DIR))?;
         }
         Ok(())
     }
 
-    fn follow(&mut self, name: &str, flags: &str, queue: Queue) -> Result<()> {
-        let page = Runbook::read(name)?;
-        self.stop_and_move_aside(&page)?;
-        let recover = page.block_with("## 2. Recover", &format!("--store eyrie {flags}"))?;
-        let report = self.run_expecting(&format!("{recover} --yes"), RESTORED)?;
+    fn recover(&mut self, flags: &str, queue: Queue) -> Result<()> {
+        self.stop_and_move_aside()?;
+        let recover = Runbook::read("etcd-lost.md")?.block_with("## 2. Recover", "--store eyrie")?;
+        let recover = recover.replace(DATA_DIR_OF_RUNBOOKS, DATA_DIR);
+        let report = self.run_expecting(&format!("{recover} {flags} --yes"), RESTORED)?;
 
         self.start_store(find_store_command(&report)?)?;
-        if queue == Queue::Empty {
-            self.empty_queue()?;
+        if queue == Queue::Empty && self.path("milvus/rocksmq").exists() {
+            self.run(r#"mv milvus/rocksmq milvus/rocksmq_meta_kv "$(mktemp -d milvus/old-queue.XXXX)""#)?;
         }
-        self.resume_backup(&page)
+        self.resume_backup()
     }
 
-    fn empty_queue(&self) -> Result<()> {
-        if self.path("milvus/rocksmq").exists() {
-            self.run(&Runbook::read("etcd-lost.md")?.block("For RocksMQ")?.replace("rdb_data", "rocksmq"))?;
-        }
-        Ok(())
-    }
-
-    /// The last step of a page: the backup continues, and its check passes.
-    pub fn resume_backup(&mut self, page: &Runbook) -> Result<()> {
+    /// The last step of a restore: the backup continues, and its check passes.
+    pub fn resume_backup(&mut self) -> Result<()> {
         self.start_backup()?;
-        self.run(&page.block("the backup has caught up")?).map(drop)
+        self.run("eyrie backup check").map(drop)
     }
 
     /// Starts a store with this command, and waits until it is healthy.

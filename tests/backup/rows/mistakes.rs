@@ -66,5 +66,7 @@ fn follow_the_runbook_after_a_drop(machine: &Machine, milvus: &Milvus) -> Result
     let page = Runbook::read("collection-dropped.md")?;
     let report = machine.run(&format!("{} 2>errors || (cat errors; false)", page.block("Restore it")?))?;
     assert_eq!(milvus.python("milvus_mistakes.py", &["count", "birds"])?, "1000");
-    page.check_transcript("It then reports", &report, machine)
+    assert_says!(report, "rows_are_searchable", 1000, 10);
+    assert_says!(report, "drop_was_recorded", "default.birds");
+    page.check_sample("Restore it", &report, machine)
 }

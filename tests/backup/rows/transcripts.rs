@@ -1,4 +1,4 @@
-//! The manual shows what its commands print, on a recording of Milvus 2.6.3. `EYRIE_BLESS=1` renews the pages.
+//! The manual shows what its commands print, on a recording of Milvus 2.6.3. Snapshots have what its samples leave out.
 
 use anyhow::{Result, ensure};
 use eyrie_test_support::{assert_says, says};
@@ -9,11 +9,21 @@ use super::recorded::Scene;
 #[test]
 fn the_pages_on_a_lost_etcd_show_the_plan_and_the_report() -> Result<()> {
     let mut scene = archive_recording()?;
-    let runbook = Runbook::read("etcd-lost.md")?;
-    scene.machine.stop_and_move_aside(&runbook)?;
+    scene.machine.stop_and_move_aside()?;
 
-    check_output(&scene, &Runbook::read_page("recover.md")?, "## An example", "", "it prints the plan")?;
-    check_output(&scene, &runbook, "## 2. Recover", "--yes", "It then reports")
+    let plan = scene.machine.run("eyrie recover --dry-run")?;
+    assert_says!(plan, "store_does_not_respond");
+    assert_says!(plan, "rows_of_collections", 47, 47, 40);
+    assert_says!(plan, "metadata_goes_to", "Eyrie", scene.machine.path("eyrie-store/data").display());
+    assert_says!(plan, "bucket_has_objects", 40, 40);
+    assert_says!(plan, "queue_is_moved_aside");
+    assert_says!(plan, "nothing_written");
+
+    let report = check_output(&scene, &Runbook::read("etcd-lost.md")?, "## 2. Recover", "--store etcd --yes")?;
+    assert_says!(report, "objects_are_not_read", "eyrie backup heal --read-data");
+    assert_says!(report, "old_milvus_must_not_run");
+    check_recovery(&report);
+    Ok(())
 }
 
 #[test]
@@ -24,7 +34,15 @@ fn an_empty_machine_is_recovered_from_an_archive_in_s3_as_its_page_shows() -> Re
     scene.machine.run("mkdir nothing; eyrie mirror nothing s3://a-bucket --remove --remove-all-if-source-is-empty")?;
     scene.machine.environment.push(("EYRIE_CONFIG".into(), String::new()));
 
-    check_output(&scene, &Runbook::read("all-lost.md")?, "On an empty machine", "--yes", "It then reports")
+    // The machine has the variables that the first line exports.
+    let page = Runbook::read("all-lost.md")?;
+    let commands = page.block("## 2. Recover")?;
+    let report = run(&scene, commands.lines().last().unwrap_or_default(), "--yes")?;
+    page.check_sample("## 2. Recover", &report, &scene.machine)?;
+    assert_says!(report, "no_old_queue");
+    assert_says!(report, "unit_is_enabled", scene.machine.path("eyrie-backup/eyrie-agent.service").display());
+    check_recovery(&report);
+    Ok(())
 }
 
 #[test]
@@ -32,7 +50,11 @@ fn the_page_on_lost_objects_shows_what_recover_prints() -> Result<()> {
     let scene = archive_recording()?;
     scene.machine.run("rm -r milvus/bucket/files/insert_log; eyrie mirror milvus/bucket s3://a-bucket --remove")?;
 
-    check_output(&scene, &Runbook::read("objects-lost.md")?, "## 1. Recover", "--yes", "It then reports")
+    let report = check_output(&scene, &Runbook::read("objects-lost.md")?, "## 1. Recover", "--yes")?;
+    assert_says!(report, "files_are_missing", "default.birds", 6);
+    assert_says!(report, "files_are_copied", 16);
+    assert_says!(report, "restart_milvus");
+    Ok(())
 }
 
 #[test]
@@ -43,17 +65,24 @@ fn the_page_on_a_corrupt_queue_shows_the_diagnosis_and_the_report() -> Result<()
     scene.machine.run("for file in milvus/rocksmq/MANIFEST-*; do echo 'not a manifest of RocksDB' > $file; done")?;
 
     let page = Runbook::read("queue-corrupt.md")?;
-    let (is_intact, refused) = scene.machine.try_run(&page.block("## 1.")?)?;
+    let (is_intact, refused) = scene.machine.try_run(&page.inline("eyrie recover --dry-run")?)?;
     ensure!(!is_intact, "{refused}");
-    page.check_transcript("It changes nothing", &refused, &scene.machine)?;
-    // the page may have been renewed
-    check_output(&scene, &Runbook::read("queue-corrupt.md")?, "## 2.", "--yes", "It then reports")
+    assert_says!(refused, "queue_is_unusable", scene.machine.path("milvus/rocksmq/MANIFEST-").display());
+    assert_says!(refused, "new_queue_is_advised", "eyrie recover --at latest");
+
+    let report = check_output(&scene, &page, "## 2.", "--yes")?;
+    assert_says!(report, "old_queue_is_not_restored");
+    check_recovery(&report);
+    Ok(())
 }
 
 #[test]
 fn the_page_on_restore_shows_a_plan_and_verbose_output_has_requests_and_causes() -> Result<()> {
     let scene = archive_recording()?;
-    check_output(&scene, &Runbook::read_page("restore.md")?, "For a second Milvus", "", "It prints")?;
+    let plan = check_output(&scene, &Runbook::read_page("restore.md")?, "## Clone Milvus", "")?;
+    assert_says!(plan, "rows_of_collections", 47, 47, 40);
+    assert_says!(plan, "objects_are_to_be_copied", 40, 40);
+    assert_says!(plan, "nothing_written");
 
     let plan = scene.backup("restore -vv --objects-only --into-existing --dry-run")?;
     let requests = ["debug: read s3://backups/milvus/catalog/", "debug: list s3://a-bucket"];
@@ -79,8 +108,25 @@ fn archive_recording() -> Result<Scene> {
     Ok(scene)
 }
 
-/// Runs the command after the words `command`, and compares its standard output with the block after the words `output`.
-fn check_output(scene: &Scene, page: &Runbook, command: &str, flags: &str, output: &str) -> Result<()> {
-    let printed = scene.machine.run(&format!("{} {flags} 2>errors || (cat errors; false)", page.block(command)?))?;
-    page.check_transcript(output, &printed, &scene.machine)
+/// Runs the command after these words, compares its standard output with the sample that follows, and returns it.
+fn check_output(scene: &Scene, page: &Runbook, after: &str, flags: &str) -> Result<String> {
+    let printed = run(scene, &page.block(after)?, flags)?;
+    page.check_sample(after, &printed, &scene.machine)?;
+    Ok(printed)
+}
+
+/// The standard output of a command that must succeed.
+fn run(scene: &Scene, command: &str, flags: &str) -> Result<String> {
+    scene.machine.run(&format!("{command} {flags} 2>errors || (cat errors; false)"))
+}
+
+/// Checks what the report of every recovery says.
+fn check_recovery(report: &str) {
+    assert_says!(report, "rows_of_collections", 47, 47, 40);
+    assert_says!(report, "replayed_rows_can_be_lost");
+    assert_says!(report, "later_changes_are_lost");
+    assert_says!(report, "keys_are_counted", "eyrie ctl --endpoints http://127.0.0.1:2379 get by-dev --prefix");
+    assert_says!(report, "settings_are_needed", "etcd.rootPath: by-dev");
+    assert!(report.contains("common.security.authorizationEnabled: true"), "{report}");
+    assert_says!(report, "result_is_checked", "eyrie status");
 }

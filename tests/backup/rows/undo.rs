@@ -191,11 +191,12 @@ fn follow_the_runbook(scene: &Scene) -> Result<()> {
     })?;
     let (_, history) = machine.try_run(&page.block("Find the period")?)?;
     assert_says!(history, "undo_is_advised", 1276, "birds", "eyrie undo");
+    page.check_sample("Find the period", &history, machine)?;
 
     let with_times = |after| {
         Ok::<_, anyhow::Error>(page.block(after)?.replace("10:42:07", &times[0]).replace("10:42:09", &times[1]))
     };
-    let plan = machine.run_json(&format!("{} -w json", with_times("Check the keys")?))?["plan"].take();
+    let plan = machine.run_json(&format!("{} --dry-run -v -w json", with_times("Undo it")?))?["plan"].take();
     assert_eq!(plan["keys"]["written_later"], json!(Vec::from_iter(0..15)));
     assert_eq!(plan["segments_read"], 0, "the flushed segment has other keys: {}", plan["segments"]);
     let (is_done, refusal) = machine.try_run(&format!("echo n | {}", with_times("Undo it")?))?;
@@ -206,7 +207,12 @@ fn follow_the_runbook(scene: &Scene) -> Result<()> {
     let transcript = machine.run(&format!("echo y | {} 2>&1 | grep -v '^[a-z]'", with_times("Undo it")?))?;
     let undone = json!([[0, 15, 2], [15, 2000, 1], [2000, 2100, 2], [5000, 6000, 1]]);
     assert_eq!(scene.read("birds")?["ranges"], undone);
-    page.check_transcript("It shows its plan", &transcript, machine)?;
+    page.check_sample("Undo it", &transcript, machine)?;
+    assert_says!(transcript, "rows_of_period", "1,276", 40);
+    assert_says!(transcript, "small_requests_can_be_skipped", "--min-rows 1276");
+    assert_says!(transcript, "values_are_back", "1,301");
+    assert_says!(transcript, "rows_written_later", 15);
+    ensure!(transcript.trim_end().ends_with("--of-undo"), "{transcript}");
 
     assert_says!(machine.run(&with_times("Undo it")?)?, "nothing_changed");
     let history = machine.run(&page.block("Find the period")?)?;

@@ -2,9 +2,9 @@
 
 use anyhow::{Context, Result};
 use eyrie_test_support::assert_says;
-use eyrie_tests::binaries::source_dir;
-use eyrie_tests::files::{commands, files};
+use eyrie_tests::files::files;
 use eyrie_tests::milvus::{Milvus, Storage, has_woodpecker};
+use eyrie_tests::runbook::Runbook;
 use eyrie_tests::store::Setup;
 use serde_json::{Value, json};
 
@@ -90,20 +90,22 @@ fn history_shows_the_drop(world: &World) -> Result<i64> {
 }
 
 fn follow_the_runbook(world: &World, before: i64, recorded: &Value) -> Result<()> {
-    let page = std::fs::read_to_string(source_dir().join("../docs/runbooks/collection-dropped.md"))?;
-    let [_, history, open, copy] = &commands(&page.replace("81233", &before.to_string()))[..] else { panic!("{page}") };
+    let page = Runbook::read("collection-dropped.md")?;
+    let history = page.inline("eyrie history")? + " --config eyrie.yaml";
+    let open = Runbook::read_page("time-travel.md")?.block("## Start a Milvus on the past")?;
+    let open = open.replace("10:42:06", &before.to_string()) + " --config eyrie.yaml";
     has_all(
-        &output(&mut world.command(history)?, 0)?.1,
+        &output(&mut world.command(&history)?, 0)?.1,
         &[&format!("open --config eyrie.yaml --at {before} --listen-etcd")],
     )?;
-    let mut opened = world.start(open)?;
+    let mut opened = world.start(&open)?;
     opened.event("opened")?;
     let past = Milvus::start_with(&world.path("temporary"), &world.place, &world.path("past/milvus.env"))?;
     assert_eq!(state(&past)?, *recorded);
     let live =
         "minio: {address: 127.0.0.1, port: 9900, bucketName: live, rootPath: files}\nmilvus: {address: 127.0.0.1}";
     std::fs::write(world.path("live.yaml"), live)?;
-    world.run(copy)?;
+    world.run(&page.inline("eyrie milvus-backup move")?)?;
     drop(past);
     opened.stop()
 }

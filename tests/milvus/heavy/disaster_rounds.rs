@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 
 const BUCKET: &str = "milvus";
 const LIVE_PORT: u16 = 19530;
-/// The port of the temporary Milvus in `collection-dropped.md`.
+/// The port of the temporary Milvus in `time-travel.md`.
 const TEMPORARY_PORT: u16 = 19630;
 /// Milvus writes the rows of a growing segment to its bucket after 2 s instead of 10 minutes.
 const FAST_SYNC: &str = "DATANODE_SEGMENT_SYNCPERIOD=2";
@@ -94,7 +94,7 @@ fn delete_the_bucket(deployment: &mut Deployment) -> Result<()> {
     deployment.stop_milvus_and_wait_for_backup()?;
     deployment.minio.delete_bucket(BUCKET)?;
 
-    deployment.machine.follow_objects_lost()?;
+    deployment.machine.restore_objects()?;
     deployment.start_milvus(&[FAST_SYNC])
 }
 
@@ -151,15 +151,17 @@ fn drop_a_collection(deployment: &mut Deployment) -> Result<()> {
     machine.wait_for_backup()?;
 
     let page = Runbook::read("collection-dropped.md")?;
-    let history = machine.run(&page.block("Find the drop")?)?;
+    let past = Runbook::read_page("time-travel.md")?;
+    let history = machine.run(&page.inline("eyrie history")?)?;
     let revision = history.rsplit_once("--at ").and_then(|(_, rest)| rest.split_whitespace().next());
-    let open = page.block("Open that revision")?.replace("81233", revision.with_context(|| history.clone())?);
+    let revision = revision.with_context(|| history.clone())?;
+    let open = past.block("## Start a Milvus on the past")?.replace("10:42:06", revision);
     let opened = machine.start("open.log", &open)?;
     let is_open = || Ok(machine.path("past/milvus.env").exists() && machine.path("past/backup.yaml").exists());
     machine.poll("the revision is open", is_open).with_context(|| opened.output())?;
 
     machine.install("milvus", &Milvus::command_line(&machine.path("temporary"))?)?;
-    let temporary = machine.start("temporary.log", &page.block("Start a Milvus on it")?)?;
+    let temporary = machine.start("temporary.log", &past.block("In a second terminal")?)?;
     deployment.run_script(TEMPORARY_PORT, "compare", &json!(before)).with_context(|| temporary.output())?;
 
     let live = format!(
@@ -167,7 +169,7 @@ fn drop_a_collection(deployment: &mut Deployment) -> Result<()> {
         minio::PORT
     );
     std::fs::write(machine.path("live.yaml"), live)?;
-    machine.run(&page.block("Copy the collection")?)?;
+    machine.run(&page.inline("eyrie milvus-backup move")?)?;
     drop(temporary);
     opened.stop()?;
 
