@@ -9,7 +9,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The member {{ $labels.instance }} does not respond"
-          description: Clients are served as long as a majority of the members runs. Start the member again; if its disk is lost, replace it (docs/clusters.md).
+          description: Clients are served as long as a majority of the members runs. Start the member again; if its disk is lost, replace it (docs/clusters.md#replace-a-member).
       - alert: EyrieStoreNoMajority
         expr: |
           sum by (job) (up{job=~".*(eyrie|etcd).*", job!~".*(agent|backup).*"})
@@ -69,7 +69,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Another store at {{ $labels.peer_url }} shares an address with {{ $labels.instance }}: clients may reach either"
-          description: Find out which store has your data, and stop the other one (docs/clusters.md).
+          description: Find out which store has your data, and stop the other one (docs/clusters.md#two-stores-under-one-name).
       - alert: EyrieStoreSlowSync
         expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket[5m])) > 0.1
         for: 10m

@@ -5,7 +5,7 @@ use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::Program;
 use eyrie_tests::moto::Moto;
 use eyrie_tests::peers;
-use eyrie_tests::runbook::{DATA_DIR, Machine, RESTORED, Runbook};
+use eyrie_tests::runbook::{DATA_DIR, Machine, Process, RESTORED, Runbook};
 
 const TAKE: &str = "eyrie backup take --config eyrie.yaml";
 const REPLICA: &str = "replicas: [{name: frankfurt, archive: /var/lib/replica}]";
@@ -13,48 +13,69 @@ const REPLICA: &str = "replicas: [{name: frankfurt, archive: /var/lib/replica}]"
 #[test]
 fn milvus_moves_from_etcd_to_eyrie_and_back() -> Result<()> {
     let mut machine = start_machine(&Program::upstream()?)?;
-    let page = Runbook::read_page("milvus.md")?;
+    let (page, store) = (Runbook::read_page("migrate.md")?, Runbook::read_page("store.md")?);
     let pairs = read_pairs(&machine)?;
 
-    let saved = machine.run(&page.block("Save a snapshot, and note")?)?;
+    let hash = save_snapshot(&machine, &page.block("## By a snapshot")?)?;
+    machine.run_expecting("etcdctl endpoint hashkv", &hash)?;
     machine.stop()?;
     machine.run(&format!("mv {DATA_DIR} old-etcd"))?;
-    machine.run(&page.block("Restore the snapshot into a new one")?)?;
-    machine.start_store(&page.block("and start the store")?)?;
-    let hash = machine.run("eyrie ctl endpoint hashkv")?;
-    let hash = hash.split(", ").nth(1).context("a hash")?.trim();
-    assert!(saved.contains(&format!(", {hash}")), "{hash} is not in {saved}");
-    let (_, checked) = machine.try_run(&page.block("check that it has registered")?)?;
+    machine.run(&for_single_member(&page.block("Copy `milvus.db`")?))?;
+    machine.start_store(&for_single_member(&page.block("Start Eyrie on all hosts")?))?;
+    machine.run_expecting(&for_single_member(&page.block("Compare the hashes")?), &hash)?;
+    let (_, checked) = machine.try_run(&store.block("check that it has registered")?)?;
     let expected = ["by-dev/meta/session/rootcoord", "Milvus 2.3.5 at `by-dev`", "run three members"];
     assert!(expected.iter().all(|words| checked.contains(words)), "{checked}");
 
-    let back = Runbook::read_page("migrate.md")?.block("## Back to etcd")?.replace("EYRIE", "127.0.0.1");
-    let (restore, _) = back.split_once("--name …").context("the placeholders")?;
-    machine.run(&format!("{restore} --name default"))?;
+    save_snapshot(&machine, &page.block("## Back to etcd")?)?;
     machine.stop()?;
-    machine.start_store("etcd --data-dir /var/lib/etcd")?;
+    machine.run(&for_single_member(&page.block("Copy `back.db`")?))?;
+    machine.start_store(&for_single_member(&page.block("Start etcd on all hosts")?))?;
     assert_eq!(read_pairs(&machine)?, pairs);
     Ok(())
 }
 
 #[test]
-fn etcd_is_migrated_by_a_snapshot_and_by_adoption() -> Result<()> {
+fn three_members_move_from_etcd_to_eyrie_and_back() -> Result<()> {
     let mut machine = start_machine(&Program::upstream()?)?;
     let page = Runbook::read_page("migrate.md")?;
     let pairs = read_pairs(&machine)?;
+    let restore = |machine: &Machine, words: &str| {
+        (1..=3).try_for_each(|member| machine.run(&for_member(&page.block(words)?, member)).map(drop))
+    };
+    let start = |machine: &Machine, command: &str, hash: &str| {
+        let start_member = |member| machine.start(&format!("m{member}.log"), &for_member(command, member));
+        let members = (1..=3).map(start_member).collect::<Result<Vec<_>>>()?;
+        let compare = for_member(&page.block("Compare the hashes")?, 1);
+        machine.poll("three members have the hash", || Ok(machine.run(&compare)?.matches(hash).count() == 3))?;
+        assert_eq!(read_pairs(machine)?, pairs);
+        anyhow::Ok(members)
+    };
 
-    for words in ["## By a snapshot", "compare the hashes"] {
-        machine.run(&page.block(words)?.replace("OLD", "127.0.0.1").replace("HOST", "localhost"))?;
-    }
+    let hash = save_snapshot(&machine, &page.block("## By a snapshot")?)?;
     machine.stop()?;
-    machine.start_store("eyrie serve --name m1 --data-dir /var/lib/eyrie")?;
-    assert_eq!(read_pairs(&machine)?, pairs);
+    restore(&machine, "Copy `milvus.db`")?;
+    let members = start(&machine, &page.block("Start Eyrie on all hosts")?, &hash)?;
+
+    let hash = save_snapshot(&machine, &page.block("## Back to etcd")?)?;
+    drop(members);
+    restore(&machine, "Copy `back.db`")?;
+    let members = start(&machine, &page.block("Start etcd on all hosts")?, &hash)?;
+
+    members.into_iter().try_for_each(Process::stop)?;
+    let adopt = page.block("with all of etcd's flags")?.replace("/var/lib/etcd", "/var/lib/etcd-new");
+    start(&machine, &adopt, &hash).map(drop)
+}
+
+#[test]
+fn etcd_is_adopted_into_a_new_directory() -> Result<()> {
+    let mut machine = start_machine(&Program::upstream()?)?;
+    let pairs = read_pairs(&machine)?;
 
     machine.stop()?;
-    machine.install("systemctl", "")?;
-    machine.run(&format!("rm -r /var/lib/eyrie; mv {DATA_DIR} /var/lib/etcd"))?;
-    machine.run(&page.block("\n## Into a new directory")?)?;
-    machine.start_store("eyrie serve --data-dir /var/lib/eyrie")?;
+    machine.run(&format!("mv {DATA_DIR} /var/lib/etcd"))?;
+    machine.run(&Runbook::read_page("migrate.md")?.block("To adopt a stopped single etcd")?)?;
+    machine.start_store(&Runbook::read_page("store.md")?.block("and start the store")?)?;
     assert_eq!(read_pairs(&machine)?, pairs);
     Ok(())
 }
@@ -184,6 +205,28 @@ fn start_machine(program: &Program) -> Result<Machine> {
     let mut machine = Machine::new("/var/lib/objects", "/var/lib/archive")?;
     machine.start_store_with_milvus(program)?;
     Ok(machine)
+}
+
+/// Runs a block that saves a snapshot and prints its hash. Returns the hash as `endpoint hashkv` prints it.
+fn save_snapshot(machine: &Machine, block: &str) -> Result<String> {
+    let output = machine.run(&block.replace("OLD", "127.0.0.1").replace("10.0.0.", "127.0.0."))?;
+    let mut first_fields = output.lines().filter_map(|line| line.split(", ").next());
+    let hash = first_fields.find(|field| field.parse::<u32>().is_ok()).with_context(|| format!("no hash: {output}"))?;
+    Ok(format!(", {hash}"))
+}
+
+/// Adapts a command for the first of three members to a store that has only this member.
+fn for_single_member(command: &str) -> String {
+    command.replace(",m2=http://10.0.0.2:2380,m3=http://10.0.0.3:2380", "").replace("10.0.0.", "127.0.0.")
+}
+
+/// Adapts a command for the first of three members to any of them. Each has its own loopback address and directory.
+fn for_member(command: &str, member: usize) -> String {
+    command
+        .replace("--name m1", &format!("--name m{member}"))
+        .replace("-urls http://10.0.0.1", &format!("-urls http://10.0.0.{member}"))
+        .replace("--data-dir /var/lib/", &format!("--data-dir /var/lib/m{member}-"))
+        .replace("10.0.0.", "127.0.0.")
 }
 
 /// All keys of Milvus and their values, in hexadecimal.

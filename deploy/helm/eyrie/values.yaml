@@ -17,7 +17,7 @@ store:
   quotaBackendBytes: 4294967296
   # Revisions of history that are kept.
   autoCompactionRetention: 1000
-  # Variables (docs/configuration.md). They replace those that the chart sets; an empty value counts as unset.
+  # Variables (docs/reference/store-flags.md). They replace those that the chart sets; an empty value counts as unset.
   env: {}
   # ETCD_LOG_LEVEL: warn
   # ETCD_AUTH_TOKEN: {valueFrom: {secretKeyRef: {name: …, key: …}}}
