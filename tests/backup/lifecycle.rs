@@ -1,4 +1,4 @@
-//! Random histories of a backup, checked against a model. `CONTRIBUTING.md` lists the variables that select them.
+//! Random histories of a backup, checked against a model. `docs/dev/testing.md` lists the variables that select them.
 
 use eyrie_tests::lifecycle::Campaign;
 use eyrie_tests::verdict::Verdict;

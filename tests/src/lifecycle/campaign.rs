@@ -50,7 +50,7 @@ struct Failure {
 }
 
 impl Campaign {
-    /// The short form, or what the variables in `CONTRIBUTING.md` select.
+    /// The short form, or what the variables in `docs/dev/testing.md` select.
     pub fn from_env() -> Result<Self> {
         let is_long = std::env::var_os("EYRIE_LONG").is_some();
         let (count, len) = SIZES[usize::from(is_long)];

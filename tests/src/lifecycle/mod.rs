@@ -1,7 +1,7 @@
 //! Random histories of a backup, checked against a model.
 //!
 //! A history is a list of steps, generated from a seed. It uses only the program's command line, its HTTP pages and the
-//! files of bucket and archive. `docs/dev/testing.md` lists the invariants, `CONTRIBUTING.md` the variables.
+//! files of bucket and archive. `docs/dev/testing.md` lists the invariants and the variables.
 //!
 //! ```text
 //! campaign      runs many histories at once, and shrinks those that fail
