@@ -142,9 +142,14 @@ fn an_archive_is_made_verified_held_expired_and_rebuilt() -> Result<()> {
 
     let page = Runbook::read_page("maintenance.md")?;
     machine.run(&page.block("## Verify")?)?;
-    machine.run(&for_all_shards(&page.block("### In shards")?)?)?;
-    machine.run(&page.block("## Retention")?)?;
-    machine.run_expecting(&page.block("## Holds")?, RESTORED)?;
+    let read_all = "eyrie backup verify --read-data";
+    machine.run(&for_all_shards(&format!("{read_all} --shard 1/8\n{read_all} --finish-shards 8"))?)?;
+    machine.run(&format!("cat >> eyrie.yaml <<END\n{}\nEND", page.block("## Retention")?))?;
+    machine.run_expecting(&page.block("preview the new policy")?, "the change log for 14d")?;
+    machine.run("eyrie backup expire")?;
+    machine.run(&page.block("## Holds")?)?;
+    machine.run_expecting("eyrie restore --at before-upgrade --data-dir new", RESTORED)?;
+    machine.run(&page.block("To end the hold")?)?;
 
     machine.run("rm -r archive/catalog")?;
     machine.run(&page.block("## A lost catalog")?)?;
@@ -167,37 +172,50 @@ fn a_point_in_time_is_restored_in_shards_and_drilled() -> Result<()> {
 #[test]
 fn a_replica_is_made_used_and_repairs_the_archive() -> Result<()> {
     let machine = start_machine(&Program::under_test()?)?;
-    let recipient = create_key(&machine, "backup.key")?;
-    machine.run(&format!("echo 'recipients: [{recipient}]\n{REPLICA}' >> eyrie.yaml\n{TAKE}"))?;
+    let recipient = create_key(&machine, "eyrie-backup.key")?;
+    machine.run(&format!("echo 'recipients: [{recipient}]\nretention: {{}}\n{REPLICA}' >> eyrie.yaml\n{TAKE}"))?;
 
     let page = Runbook::read_page("replicas.md")?;
-    machine.run(&page.block("# Replicas")?.replace("s3://other-region/milvus", "/var/lib/other"))?;
-    machine.run_expecting(&page.block("## Using a replica")?, RESTORED)?;
+    machine.run(&page.block("## Without an agent")?)?;
+    machine.run("eyrie backup copy --to /var/lib/other")?;
+    // `status` needs an agent.
+    let check = "eyrie backup check --replica frankfurt --max-age 15m";
+    machine.run(&page.block("## Check the replica")?.replace("eyrie status", check))?;
+    machine.run_expecting("eyrie restore --replica frankfurt --at latest --data-dir new", RESTORED)?;
 
     machine.run("rm archive/full/*.age archive/full/*/*.age 2>/dev/null || true")?;
-    let verify = "eyrie backup verify --config eyrie.yaml";
+    let verify = "eyrie backup verify";
     ensure!(!machine.try_run(verify)?.0, "no file was removed");
-    let repair = page.block("\n## Repair")?.replace("OTHER-ADDRESS", "./other").replace("ADDRESS", "./archive");
-    machine.run(&repair)?;
+    let repair = Runbook::read_page("maintenance.md")?.block("## Repair")?;
+    for flags in ["", "--replica frankfurt", "--archive ./archive --from ./other"] {
+        machine.run(&format!("{repair} {flags}"))?;
+    }
     machine.run(verify).map(drop)
 }
 
 #[test]
 fn keys_are_rotated_added_and_removed() -> Result<()> {
     let machine = start_machine(&Program::under_test()?)?;
-    let [old, new, third] = ["old.key", "new.key", "third.key"].map(|file| create_key(&machine, file));
-    let (old, new, third) = (old?, new?, third?);
-    machine.run(&format!("echo 'recipients: [{old}]' >> eyrie.yaml\n{TAKE}"))?;
+    let page = Runbook::read_page("keys.md")?;
+    let old = create_key(&machine, "eyrie-backup.key")?;
+    machine.run(&format!("mkdir -p eyrie-backup/secrets\necho 'recipients: [{old}]' >> eyrie.yaml\n{TAKE}"))?;
 
-    let block = Runbook::read_page("keys.md")?.block("# Keys")?;
-    let [list, rotate, add, remove] = block.lines().collect::<Vec<_>>()[..] else { anyhow::bail!("{block}") };
-    machine.run_expecting(list, &old)?;
-    machine.run(&rotate.replace("age1old...", &old).replace("age1new...", &new))?;
+    let new = machine.run(&page.block("Create a key pair")?)?.lines().next().context("a public key")?.to_owned();
+    let rotate = page.block("Start the rotation")?.replace("OLD", &old).replace("NEW", &new);
+    machine.run(&rotate)?;
     machine.run(&format!("sed -i 's/{old}/{new}/' eyrie.yaml"))?;
-    machine.run(&add.replace("age1new...", &third).replace("present.key", "new.key"))?;
+    machine.run(&page.block("Replace your key file")?)?;
+    machine.run_expecting(&rotate, "removed: cannot read new files")?;
+    machine.run(&page.block("Test a restore with only the new key")?)?;
+
+    let third = create_key(&machine, "third.key")?;
+    let block = page.block("## Add or remove a key")?.replace("OLD", &new).replace("NEW", &third);
+    let [add, remove, list] = block.lines().collect::<Vec<_>>()[..] else { anyhow::bail!("{block}") };
+    machine.run(add)?;
     machine.run(&format!("sed -i 's/{new}/{new}, {third}/' eyrie.yaml"))?;
-    machine.run(&remove.replace("age1old...", &new))?;
-    machine.run("eyrie backup drill --config eyrie.yaml --identity third.key").map(drop)
+    machine.run(remove)?;
+    machine.run_expecting(list, &third)?;
+    machine.run("eyrie backup drill --identity third.key").map(drop)
 }
 
 /// A machine whose store has the recorded Milvus, and no backup yet.
