@@ -135,10 +135,8 @@ fn a_full_quota_is_resolved() -> Result<()> {
 #[test]
 fn an_archive_is_made_verified_held_expired_and_rebuilt() -> Result<()> {
     let machine = start_machine(&Program::under_test()?)?;
-    // One does not end, and one needs a running Milvus.
-    let by_hand = Runbook::read_page("backup.md")?.block("## By hand")?;
-    let can_run = |line: &&str| !line.contains("backup tail") && !line.contains("--flush");
-    machine.run(&by_hand.lines().filter(can_run).collect::<Vec<_>>().join("\n"))?;
+    machine.run(&Runbook::read_page("backup.md")?.block("## Without init")?)?;
+    machine.run("eyrie backup check\neyrie backup show")?;
 
     let page = Runbook::read_page("maintenance.md")?;
     machine.run(&page.block("## Verify")?)?;
@@ -159,7 +157,7 @@ fn an_archive_is_made_verified_held_expired_and_rebuilt() -> Result<()> {
 #[test]
 fn a_point_in_time_is_restored_in_shards_and_drilled() -> Result<()> {
     let machine = start_machine(&Program::under_test()?)?;
-    machine.run(&for_all_shards("eyrie backup take --shard 1/8\neyrie backup take")?)?;
+    machine.run(&for_all_shards(&Runbook::read_page("backup.md")?.block("## A very large first backup")?)?)?;
     let revision = machine.run_json("etcdctl get none -w json")?["header"]["revision"].to_string();
 
     let restore = Runbook::read_page("restore.md")?.block("## Restore in shards")?.replace("4711", &revision);
