@@ -24,7 +24,7 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     dependencies::check()?;
     layers::check()?;
     lengths::check()?;
-    manual::links::check()?;
+    manual::check()?;
     test_modules::check()?;
     if Tier::current() == Tier::All {
         check_licenses_and_sources(with_advisories)?;

@@ -3,8 +3,10 @@
 //! The site has the layout of the repository: the pages are below `docs/`, and each other file that they link to is at its
 //! own path. So a relative link works in both places.
 
-pub(crate) mod links;
+mod links;
 mod markdown;
+mod moved;
+mod words;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -17,24 +19,24 @@ use self::links::{Link, SUMMARY, is_page, read, read_links};
 use crate::shell;
 
 const MDBOOK_VERSION: &str = "0.5.2";
-/// Replaces mdBook's copy of the first page, whose relative links would start in the wrong folder.
-const INDEX: &str = r#"<!DOCTYPE html>
-<meta charset="utf-8">
-<meta http-equiv="refresh" content="0; url=docs/README.html">
-<title>Eyrie</title>
-<a href="docs/README.html">The manual</a>
-"#;
 
 /// `cargo xtask manual [--check]`.
 ///
 /// # Errors
-/// If a link is broken, or mdBook is missing or fails.
+/// If a check fails, or mdBook is missing or fails.
 pub(crate) fn main(args: &[String]) -> Result<()> {
     match args {
-        [] => links::check().and_then(|()| build()),
-        [flag] if flag == "--check" => links::check(),
+        [] => check().and_then(|()| build()),
+        [flag] if flag == "--check" => check(),
         _ => bail!("manual: unknown arguments {}; it knows only --check", args.join(" ")),
     }
+}
+
+/// # Errors
+/// If a link is broken, or the manual is too long.
+pub(crate) fn check() -> Result<()> {
+    links::check()?;
+    words::check()
 }
 
 fn build() -> Result<()> {
@@ -46,9 +48,11 @@ fn build() -> Result<()> {
     let sources_text = sources.path().display().to_string();
     let site_text = site.display().to_string();
     shell::run(&mdbook, &["build", "--dest-dir", &site_text], &[("MDBOOK_BOOK__SRC", sources_text.as_str())])?;
+    moved::write_redirects(shell::root(), &site)?;
 
+    // Replaces mdBook's copy of the first page, whose relative links would start in the wrong folder.
     let index = site.join("index.html");
-    fs::write(&index, INDEX)?;
+    moved::write_redirect(&index, "docs/README.html")?;
     println!("manual: {}", index.display());
     Ok(())
 }
