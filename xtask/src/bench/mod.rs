@@ -17,6 +17,7 @@ mod milvus;
 mod mirror;
 mod open;
 mod page;
+mod record;
 mod recover;
 mod report;
 mod rounds;
@@ -60,7 +61,7 @@ cargo xtask bench [options]
   --whole-rounds  with --beside: alternate after each round, as with upstream, instead of every 250 ms
   --dir DIR       where the data dirs lie, the same disk for both (<target>/bench)
   --brief         leave out the rows that only help to assess a run
-  --markdown      instead: run every benchmark of docs/benchmarks.md, and write its results and its chart;
+  --markdown      instead: run every benchmark of docs/benchmarks.json, and write the results there and to the manual;
                   with --resume after it, only those that have no results of this build
   collection --help
                   instead: one collection from the archive into a real Milvus, beside its own import

@@ -1,4 +1,4 @@
-//! Results that have a target: as a table for the reader, and as comments from which the chart is drawn.
+//! Results that have a target: as a table for the reader, and as comments for `docs/benchmarks.json`.
 
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
@@ -41,14 +41,20 @@ impl Verdict {
         Self { peer: Some(peer.to_owned()), ..Self::absolute(what, ratio, "×", limit) }
     }
 
-    /// Reads a line of the page. Returns `None` if it is not the comment of a verdict.
+    /// Reads a line of a benchmark's output. Returns `None` if it is not the comment of a verdict.
     ///
     /// # Errors
     /// If the comment is incomplete.
     pub(crate) fn from_comment(line: &str) -> Result<Option<Self>> {
         let Some(rest) = line.strip_prefix(BEGIN) else { return Ok(None) };
+        let data = serde_json::from_str(rest.trim_end_matches(END)).with_context(|| format!("parse {line}"))?;
+        Self::from_json(&data).map(Some)
+    }
+
+    /// # Errors
+    /// If a field is missing.
+    pub(crate) fn from_json(data: &Value) -> Result<Self> {
         let read = || -> Option<Self> {
-            let data: Value = serde_json::from_str(rest.strip_suffix(END)?).ok()?;
             let text = |name: &str| data[name].as_str().map(str::to_owned);
             let limit = match data["at_least"].as_f64() {
                 Some(least) => Limit::AtLeast(least),
@@ -57,17 +63,21 @@ impl Verdict {
             let value = data["value"].as_f64()?;
             Some(Self { what: text("what")?, peer: text("peer"), value, unit: text("unit")?, limit })
         };
-        read().map(Some).with_context(|| format!("cannot read this verdict: {line}"))
+        read().with_context(|| format!("cannot read this verdict: {data}"))
     }
 
-    pub(crate) fn to_comment(&self) -> String {
+    pub(crate) fn to_json(&self) -> Value {
         let mut data = json!({"what": self.what, "peer": self.peer, "value": self.value, "unit": self.unit});
         match self.limit {
             Limit::AtLeast(least) => data["at_least"] = json!(least),
             Limit::AtMost(most) => data["at_most"] = json!(most),
         }
+        data
+    }
+
+    pub(crate) fn to_comment(&self) -> String {
         // No label may end the comment.
-        let data = data.to_string().replace('>', "\\u003e");
+        let data = self.to_json().to_string().replace('>', "\\u003e");
         format!("{BEGIN}{data}{END}")
     }
 
