@@ -15,6 +15,7 @@ mod keys;
 mod lifecycle;
 mod lost_catalog;
 mod maintenance;
+mod manual_examples;
 mod ownership;
 mod pack_upkeep;
 pub(crate) mod replicas;

@@ -8,7 +8,7 @@ Each step is a JSON list:
   ["delete", NAME, FIRST, END]
   ["delete_keys", NAME, FIRST, END]                 also names the keys that have no row
   ["import", NAME, FILE, FIRST, END, PRICE]
-  ["flush", NAME]
+  ["flush" | "drop", NAME]
   ["pause"]                                         longer than the second of an event in the history
   ["time"]                                          notes a time between the writes before and after it
   ["read", NAME]                                    notes its rows as ranges [FIRST, END, PRICE], their count, and their keys
@@ -94,6 +94,8 @@ def main():
             create(*arguments)
         elif verb == "flush":
             retry(Collection(arguments[0]).flush)
+        elif verb == "drop":
+            utility.drop_collection(arguments[0], timeout=TIMEOUT)
         elif verb == "import":
             import_rows(Collection(arguments[0]), *arguments[1:])
         elif verb == "read":

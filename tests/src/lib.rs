@@ -37,6 +37,8 @@
 //! moto       an S3 server
 //! minio      a real MinIO
 //! runbook    a machine on which the pages of docs/runbooks are followed from their text
+//! examples   the examples of a page, run as they are printed
+//! installed_agent    the agent that `init` starts in the background
 //! ```
 
 pub mod auth;
@@ -51,11 +53,13 @@ pub mod cluster;
 pub mod container;
 pub mod conversation;
 pub mod etcd_files;
+pub mod examples;
 pub mod fake_milvus;
 pub mod faults;
 pub mod file_traffic;
 pub mod files;
 pub mod history;
+pub mod installed_agent;
 pub mod large_milvus;
 pub mod lifecycle;
 pub mod load;

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use eyrie_test_support::milvus_server::MilvusProgram;
+use serde_json::Value;
 
 use crate::binaries::source_dir;
 use crate::minio::Minio;
@@ -146,6 +147,13 @@ impl Milvus {
         let digest = self.python("milvus_session.py", &[what, collection])?;
         ensure!(digest.contains("\"wrong\": 0"), "rows with other content than was inserted: {digest}");
         Ok(digest)
+    }
+
+    /// Runs a list of steps of `milvus_prices.py`, and returns what they have noted.
+    pub fn run_steps(&self, steps: &Value) -> Result<Value> {
+        let steps: Vec<String> = steps.as_array().context("a list of steps")?.iter().map(Value::to_string).collect();
+        let printed = self.python("milvus_prices.py", &steps.iter().map(String::as_str).collect::<Vec<_>>())?;
+        Ok(serde_json::from_str(&printed)?)
     }
 
     /// Runs a script of `tests/python` with the address of this Milvus and these arguments; the last line that it prints.

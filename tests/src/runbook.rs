@@ -16,6 +16,7 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;
 
 use crate::binaries::{Program, source_dir};
+use crate::examples::find_missing_line;
 use crate::place::{Place, wait_until};
 use crate::store::{Setup, bounded};
 use crate::{peers, recorded_milvus};
@@ -75,16 +76,10 @@ impl Runbook {
         let sample = sample.with_context(|| format!("no sample follows `{after}`"))?;
         let output = output.replace(&machine.path("").display().to_string(), "/var/lib/");
 
-        let (number, spaces) = (Regex::new(r"\d+([.,:]\d+)*")?, Regex::new(" +")?);
-        let mask = |line: &str| spaces.replace_all(&number.replace_all(line.trim(), "0"), " ").into_owned();
-        let mut printed = output.lines().map(mask);
-        for line in sample.lines().filter(|line| !matches!(line.trim(), "" | "…")) {
-            let parts: Vec<String> = mask(line).split('…').map(regex::escape).collect();
-            let pattern = Regex::new(&format!("^{}$", parts.join(".*")))?;
-            let is_printed = printed.any(|candidate| pattern.is_match(&candidate));
-            ensure!(is_printed, "{} shows `{line}`, but the output is:\n{output}", self.path.display());
+        match find_missing_line(sample, &output)? {
+            Some(line) => bail!("{} shows `{line}`, but the output is:\n{output}", self.path.display()),
+            None => Ok(()),
         }
-        Ok(())
     }
 
     /// As [`Runbook::block`], with flags added to its last command.

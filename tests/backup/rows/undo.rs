@@ -403,9 +403,7 @@ impl Scene {
     }
 
     fn call(&self, steps: Value) -> Result<Value> {
-        let steps: Vec<String> = serde_json::from_value::<Vec<Value>>(steps)?.iter().map(Value::to_string).collect();
-        let printed = self.milvus.python("milvus_prices.py", &steps.iter().map(String::as_str).collect::<Vec<_>>())?;
-        Ok(serde_json::from_str(&printed)?)
+        self.milvus.run_steps(&steps)
     }
 }
 

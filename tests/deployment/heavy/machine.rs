@@ -1,15 +1,16 @@
 //! A machine on which `eyrie init --from` starts an agent.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use eyrie_tests::binaries::Program;
+use eyrie_tests::installed_agent;
 use eyrie_tests::milvus::{Milvus, Storage};
-use eyrie_tests::place::{Place, wait_until};
+use eyrie_tests::place::Place;
 use eyrie_tests::store::bounded;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Pid;
 
 /// The time for one command.
 pub(crate) const LIMIT: Duration = Duration::from_secs(240);
@@ -42,35 +43,17 @@ impl Machine {
         self.dir.path().join(name)
     }
 
-    /// The processes whose working directory is the agent's folder.
     pub(crate) fn agents(&self) -> Vec<Pid> {
-        let is_agent =
-            |process: &Path| process.join("cwd").read_link().is_ok_and(|cwd| cwd == self.path("eyrie-backup"));
-        let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-        let agents = processes.filter(|process| is_agent(&process.path()));
-        agents.filter_map(|process| Pid::from_raw(process.file_name().to_str()?.parse().ok()?)).collect()
+        installed_agent::list(self.dir.path())
     }
 
     pub(crate) fn end_agent(&self) -> Result<()> {
-        let agent = *self.agents().first().context("no agent runs")?;
-        ensure!(self.stop_agents(Signal::TERM), "the agent does not end");
-
-        // until its parent has noticed that, it counts as the archive's writer, for a minute at most
-        let process = PathBuf::from(format!("/proc/{}", agent.as_raw_nonzero()));
-        wait_until(Duration::from_secs(70), || !process.exists());
-        Ok(())
-    }
-
-    fn stop_agents(&self, signal: Signal) -> bool {
-        for agent in self.agents() {
-            let _ = kill_process(agent, signal);
-        }
-        wait_until(LIMIT, || self.agents().is_empty())
+        installed_agent::end(self.dir.path())
     }
 }
 
 impl Drop for Machine {
     fn drop(&mut self) {
-        self.stop_agents(Signal::KILL);
+        installed_agent::kill(self.dir.path());
     }
 }

@@ -35,11 +35,11 @@ fn an_interrupted_undo_of_an_earlier_release_is_finished_and_taken_back() -> Res
 fn write_an_interrupted_undo() -> Result<()> {
     let mut machine = Machine::new("/var/lib/milvus/objects", "/var/lib/archive")?;
     let mut milvus = start(&mut machine)?;
-    call(&milvus, json!([["create", "birds", false], ["insert", "birds", 0, 5000, 1], ["flush", "birds"]]))?;
+    milvus.run_steps(&json!([["create", "birds", false], ["insert", "birds", 0, 5000, 1], ["flush", "birds"]]))?;
     machine.wait_for_backup()?;
     // more rows than one request of the undo has
     let mistake = json!([["time"], ["delete", "birds", 0, 4500], ["upsert", "birds", 4900, 5000, 666], ["time"]]);
-    let times: Vec<String> = serde_json::from_value(call(&milvus, mistake)?["times"].take())?;
+    let times: Vec<String> = serde_json::from_value(milvus.run_steps(&mistake)?["times"].take())?;
     fs::write(machine.path(PERIOD), format!("--from {} --to {}", times[0], times[1]))?;
 
     let undo = machine.start("undo.log", &undo_command(&machine)?)?;
@@ -47,7 +47,7 @@ fn write_an_interrupted_undo() -> Result<()> {
     drop(undo);
     ensure!(has_unfinished_writes(&machine), "the undo has finished before it was killed; run this again");
 
-    call(&milvus, json!([["upsert", "birds", 0, 10, 2], ["pause"]]))?;
+    milvus.run_steps(&json!([["upsert", "birds", 0, 10, 2], ["pause"]]))?;
     stop(&mut machine, &mut milvus)?;
     write_fixture(
         FIXTURE,
@@ -62,7 +62,12 @@ fn write_an_interrupted_undo() -> Result<()> {
 fn record_a_mistake() -> Result<()> {
     let mut machine = Machine::new("/var/lib/milvus/objects", "/var/lib/archive")?;
     let mut milvus = start(&mut machine)?;
-    call(&milvus, json!([["create", "birds", false], ["insert", "birds", 0, 100, 1], ["flush", "birds"], ["pause"]]))?;
+    milvus.run_steps(&json!([
+        ["create", "birds", false],
+        ["insert", "birds", 0, 100, 1],
+        ["flush", "birds"],
+        ["pause"]
+    ]))?;
     machine.wait_for_backup()?;
     let steps = json!([
         ["upsert", "birds", 20, 30, 2],
@@ -80,7 +85,7 @@ fn record_a_mistake() -> Result<()> {
         ["pause"],
         ["pause"],
     ]);
-    let times: Vec<String> = serde_json::from_value(call(&milvus, steps)?["times"].take())?;
+    let times: Vec<String> = serde_json::from_value(milvus.run_steps(&steps)?["times"].take())?;
     fs::write(machine.path("times"), times.join("\n"))?;
 
     stop(&mut machine, &mut milvus)?;
@@ -93,7 +98,7 @@ fn record_a_mistake() -> Result<()> {
 
 /// Without the journal, the earlier release's writes would count as the application's, and the reversal would keep them.
 fn finish_and_take_back(machine: &Machine, milvus: &Milvus) -> Result<()> {
-    let read_rows = || call(milvus, json!([["read", "birds"]])).map(|mut rows| rows["ranges"].take());
+    let read_rows = || milvus.run_steps(&json!([["read", "birds"]])).map(|mut rows| rows["ranges"].take());
     machine.poll("the collection is loaded", || read_rows().map(|_| true))?;
 
     let printed = machine.run(&format!("{} -w json", undo_command(machine)?))?;
@@ -138,11 +143,4 @@ fn has_unfinished_writes(machine: &Machine) -> bool {
     let journals = paths_below(&machine.path("eyrie/undo")).unwrap_or_default();
     let mut running = journals.iter().filter(|path| path.extension().is_some_and(|state| state == "running"));
     running.any(|path| fs::read_to_string(path).is_ok_and(|lines| lines.contains("acknowledged")))
-}
-
-/// Runs steps of `milvus_prices.py`.
-fn call(milvus: &Milvus, steps: Value) -> Result<Value> {
-    let steps: Vec<String> = serde_json::from_value::<Vec<Value>>(steps)?.iter().map(Value::to_string).collect();
-    let printed = milvus.python("milvus_prices.py", &steps.iter().map(String::as_str).collect::<Vec<_>>())?;
-    Ok(serde_json::from_str(&printed)?)
 }
