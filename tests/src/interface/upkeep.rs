@@ -3,6 +3,8 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_tests::binaries::source_dir;
+use eyrie_tests::files::unpack;
 use eyrie_tests::place::wait_until;
 
 use super::backup::{newest, settings, source};
@@ -89,6 +91,13 @@ const SINCE_RELEASE_4: &str = "
     backup undo --config {dir}/eyrie.yaml --collection birds --from no-time --to 10:42:09
 ";
 
+/// On the fixture of archive format 3, which has objects with a BLAKE3 hash.
+const SINCE_RELEASE_5: &str = "
+    backup ls --archive {dir}/format-3/archive --identity {dir}/format-3/key --output json
+    backup verify --archive {dir}/format-3/archive --identity {dir}/format-3/key --read-data --output json
+    backup migrate --archive {dir}/format-3/archive --dry-run --output json
+";
+
 /// Uses each of these commands on a store with the metadata of a real Milvus.
 pub(crate) fn observe() -> Result<Observations> {
     let mut session = Session::new("upkeep")?;
@@ -113,6 +122,12 @@ pub(crate) fn observe() -> Result<Observations> {
     if is_at_least(4) {
         session.run_all(SINCE_RELEASE_4)?;
         session.run_with("backup list", "", &[("EYRIE_CONFIG", "{dir}/eyrie.yaml")])?;
+    }
+    if is_at_least(5) {
+        let folder = session.dir().join("format-3");
+        fs::create_dir(&folder)?;
+        unpack(&source_dir().join("released/archive-3.tar.zst"), &folder)?;
+        session.run_all(SINCE_RELEASE_5)?;
     }
     watch_replica(&mut session)?;
 
