@@ -22,14 +22,14 @@ import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from itertools import chain
 
 from milvus_rows import retry
 from pymilvus import Collection, CollectionSchema, DataType, FieldSchema, connections, utility
 
 DIM = 4
-# The collections of which a restore has warned that Milvus had written inserts to its queue twice.
-SENT_TWICE: set[str] = set()
 TIMEOUT = 15
+STRONG = {"consistency_level": "Strong", "timeout": TIMEOUT}
 PAUSE = 0.15
 INDEX = {"index_type": "FLAT", "metric_type": "L2", "params": {}}
 # Shards, and the type of the primary key. `texts` has a partition key, and `late` is created by the writer.
@@ -65,6 +65,11 @@ def read_journal(path):
                 operation = json.loads(line)
                 steps[operation["name"]][operation["step"]] = operation
     return {name: list(operations.values()) for name, operations in steps.items()}
+
+
+def replace_journal(path, operations):
+    with open(path, "w") as journal:
+        journal.writelines(json.dumps(operation) + "\n" for operation in operations)
 
 
 def apply(rows, operation):
@@ -150,12 +155,27 @@ def read_rows(name):
     if not collection.has_index():
         collection.create_index("vector", INDEX, timeout=TIMEOUT)
     collection.load(timeout=4 * TIMEOUT)
-    options = {"consistency_level": "Strong", "timeout": TIMEOUT}
-    rows = collection.query("step >= 0", output_fields=["id", "step", "vector"], **options)
+    rows = collection.query("step >= 0", output_fields=["id", "step", "vector"], **STRONG)
     assert all(list(row["vector"]) == [row["step"]] * DIM for row in rows), f"{name} has a wrong vector"
 
-    count = collection.query("step >= 0", output_fields=["count(*)"], **options)[0]["count(*)"]
+    count = count_rows(collection, "step >= 0")
     return [(row["id"], row["step"]) for row in rows] + [(None, None)] * (count - len(rows))
+
+
+def count_rows(collection, condition):
+    """Counts every copy of a row. A query for the rows themselves returns only one for each primary key."""
+    return collection.query(condition, output_fields=["count(*)"], **STRONG)[0]["count(*)"]
+
+
+def count_resent_rows(name, operations, rows):
+    """The number of rows that Milvus has exactly twice, and whose operation `mark_as_resent` has marked."""
+    collection = Collection(name)
+    resent = 0
+    for step in (one["step"] for one in operations if "may_be_resent" in one and "acked_ms" in one):
+        keys = [key for key, row_step in rows if row_step == step]
+        if keys and count_rows(collection, f"step == {step}") > len(keys):
+            resent += sum(count_rows(collection, f"step == {step} and id == {json.dumps(key)}") == 2 for key in keys)
+    return resent
 
 
 def count_applied(name, operations):
@@ -165,8 +185,9 @@ def count_applied(name, operations):
     unknown_steps = {operation["step"] for operation in failed}
     found = read_rows(name)
     duplicates = found.count((None, None))
-    is_explained = duplicates <= len(unknown_keys) or name in SENT_TWICE
-    assert is_explained, f"{name} has {duplicates} rows with the primary key of another"
+    if duplicates > len(unknown_keys):
+        duplicates -= count_resent_rows(name, operations, found)
+    assert duplicates <= len(unknown_keys), f"{name} has {duplicates} rows with the primary key of another"
     found = {key: step for key, step in found if key is not None and key not in unknown_keys and step not in unknown_steps}
 
     rows, matches, nearest = {}, [0] * (not found), (len(found), 0, [])
@@ -205,8 +226,7 @@ def compare(path, keeps):
             kept.append({field: value for field, value in acked[most].items() if field != "acked_ms"})
 
     if keeps:
-        with open(path, "w") as journal:
-            journal.writelines(json.dumps(operation) + "\n" for operation in kept)
+        replace_journal(path, kept)
     return {"lost_acked_ms": min(lost, default=None), "last_began_ms": max(began, default=0), "operations": len(kept)}
 
 
@@ -224,8 +244,20 @@ def mark_flushed_as_failed(path: str, since_ms: int) -> None:
             elif any(found.get(key) != rows.get(key) for key in operation["keys"]):
                 del operation["acked_ms"]
 
-    with open(path, "w") as journal:
-        journal.writelines(json.dumps(one) + "\n" for operations in all_operations.values() for one in operations)
+    replace_journal(path, chain(*all_operations.values()))
+
+
+def mark_as_resent(path: str, names: set[str], from_ms: int, to_ms: int) -> None:
+    """Allows a second copy of each row that was on its way to these collections between the two times.
+
+    When a topic moves, Milvus sends the messages again that the broker has not yet acknowledged.
+    """
+    operations = list(chain(*read_journal(path).values()))
+    for operation in operations:
+        was_pending = "acked_ms" in operation and operation["began_ms"] <= to_ms and operation["acked_ms"] >= from_ms
+        if was_pending and operation["name"] in names and operation["verb"] != "delete":
+            operation["may_be_resent"] = True
+    replace_journal(path, operations)
 
 
 def compare_when_stable(path, keeps):

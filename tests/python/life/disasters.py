@@ -55,6 +55,7 @@ def lose_and_recover(app: Application, operator: Operator, parts: list[Part], do
     began_ms = now_ms()
     with write_journal():
         catalog = take_catalog(app)
+        disturbed_ms = now_ms()
         app.deployment.disturb_broker(app.rng)
         protected_ms = now_ms()
         operator.wait_until_protected(protected_ms)
@@ -76,8 +77,8 @@ def lose_and_recover(app: Application, operator: Operator, parts: list[Part], do
     report = operator.recover(choose_first_command(parts))
     if "with these settings" in report:
         assert ("mq.enablePursuitMode: false" in report) == (app.release < (2, 4, 6))
-    for names in re.findall(r"the kept message queue contains some inserts into (.*?) twice", report):
-        milvus_journal.SENT_TWICE.update(re.findall(r"default\.(\w+)", names))
+    if names := find_collections_with_resends(report):
+        milvus_journal.mark_as_resent(JOURNAL, names, disturbed_ms, protected_ms)
     check_recovered(app, operator, catalog, kept_ms, doomed_next, find_end_of_row_log(report))
 
 
@@ -126,6 +127,12 @@ def clean_up(app: Application, operator: Operator) -> None:
     for name in names:
         app.root.drop_collection(name)
     operator.knows_of_clean_up = True
+
+
+def find_collections_with_resends(report: str) -> set[str]:
+    """The collections of the default database of which the report says that Milvus will store some rows twice."""
+    lists = re.findall(r"the kept message queue contains some inserts into (.*?) twice", report)
+    return set(re.findall(r"\bdefault\.(\w+)", " ".join(lists)))
 
 
 def find_end_of_row_log(report: str) -> int | None:
