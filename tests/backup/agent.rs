@@ -5,12 +5,13 @@ use std::fs;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use eyrie_test_support::process::Process;
 use eyrie_test_support::{assert_says, says};
 use eyrie_tests::backup::value;
 use eyrie_tests::binaries::Program;
@@ -309,7 +310,7 @@ impl Settings {
 
 /// A running agent.
 struct Agent {
-    child: Child,
+    process: Process,
     port: u16,
     log: PathBuf,
 }
@@ -320,8 +321,8 @@ impl Agent {
         let file = fs::File::options().create(true).append(true).open(&log)?;
         let mut command = Command::new(&settings.program);
         command.arg("agent").arg("--config").arg(&settings.file).stdin(Stdio::null());
-        let child = command.stdout(file.try_clone()?).stderr(file).spawn()?;
-        Ok(Agent { child, port: settings.port, log })
+        let process = Process::spawn(command.stdout(file.try_clone()?).stderr(file))?;
+        Ok(Agent { process, port: settings.port, log })
     }
 
     /// The answer of one of its pages: status and body.
@@ -344,7 +345,7 @@ impl Agent {
         let since = Instant::now();
         let mut page = String::new();
         while since.elapsed() < PATIENCE {
-            if let Some(ended) = self.child.try_wait()? {
+            if let Some(ended) = self.process.try_wait()? {
                 bail!("{what}: the agent ended with {ended}\n{}", fs::read_to_string(&self.log)?);
             }
             if let Ok((_, body)) = self.get("/metrics") {
@@ -359,17 +360,10 @@ impl Agent {
     }
 
     fn stop(mut self) -> Result<()> {
-        kill_process(Pid::from_raw(self.child.id() as i32).context("pid")?, Signal::TERM)?;
-        let status = self.child.wait()?;
+        kill_process(Pid::from_raw(self.process.id() as i32).context("pid")?, Signal::TERM)?;
+        let status = self.process.wait()?;
         ensure!(status.success(), "the agent ended with {status}\n{}", fs::read_to_string(&self.log)?);
         Ok(())
-    }
-}
-
-impl Drop for Agent {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

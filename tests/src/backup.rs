@@ -5,10 +5,11 @@
 use std::io::{BufRead, BufReader};
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdout, Command, Output, Stdio};
+use std::process::{ChildStdout, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use eyrie_test_support::process::Process;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
@@ -72,15 +73,15 @@ impl Backup {
 
     /// Starts it, for a command that follows its source and tells news in JSON.
     pub fn tail(&self, args: &[&str]) -> Result<Tail> {
-        let mut child = self.command(args)?.args(["--output", "json"]).stdout(Stdio::piped()).spawn()?;
-        let said = BufReader::new(child.stdout.take().context("its output")?);
-        Ok(Tail { child, said, recoverable: Value::Null })
+        let mut process = Process::spawn(self.command(args)?.args(["--output", "json"]).stdout(Stdio::piped()))?;
+        let said = BufReader::new(process.stdout.take().context("its output")?);
+        Ok(Tail { process, said, recoverable: Value::Null })
     }
 }
 
 /// A running `backup tail` and what it says.
 pub struct Tail {
-    child: Child,
+    process: Process,
     said: BufReader<ChildStdout>,
     /// The newest news of that kind: what was said before is not said again.
     recoverable: Value,
@@ -113,33 +114,26 @@ impl Tail {
     /// Asks it to end, as a service manager does.
     pub fn stop(mut self) -> Result<()> {
         self.signal(Signal::TERM)?;
-        let status = self.child.wait()?;
+        let status = self.process.wait()?;
         ensure!(status.success(), "the tail ended with {status}");
         Ok(())
     }
 
     /// Sends a signal.
     pub fn signal(&self, signal: Signal) -> Result<()> {
-        Ok(kill_process(Pid::from_raw(self.child.id() as i32).context("pid")?, signal)?)
+        Ok(kill_process(Pid::from_raw(self.process.id() as i32).context("pid")?, signal)?)
     }
 
     /// The most memory that it has had resident so far.
     pub fn read_peak_memory_bytes(&self) -> Result<u64> {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id()))?;
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.process.id()))?;
         let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).context("VmHWM")?;
         Ok(line.trim_end_matches("kB").trim().parse::<u64>()? * 1024)
     }
 
     /// Ends it as a power cut does.
     pub fn kill(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-impl Drop for Tail {
-    fn drop(&mut self) {
-        self.kill();
+        self.process.end();
     }
 }
 

@@ -1,11 +1,12 @@
 //! Clients as processes of their own, and upstream's `etcdctl` in particular: short calls, and long ones whose lines are kept.
 
 use std::io::{BufRead, Write};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::process::Process;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::binaries::Program;
@@ -20,7 +21,7 @@ pub type Lines = Arc<Mutex<Vec<String>>>;
 
 /// A client that runs, and what it prints. Killed when dropped.
 pub struct Client {
-    child: Child,
+    process: Process,
     /// Its output so far.
     pub lines: Lines,
     reader: Option<std::thread::JoinHandle<()>>,
@@ -30,8 +31,8 @@ impl Client {
     /// Starts it; its errors go where the test's go.
     pub fn start(mut command: Command) -> Result<Client> {
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::inherit());
-        let mut child = command.spawn().with_context(|| format!("start {command:?}"))?;
-        let out = child.stdout.take().context("its stdout")?;
+        let mut process = Process::spawn(&mut command)?;
+        let out = process.stdout.take().context("its stdout")?;
         let lines = Lines::default();
         let to = lines.clone();
         let reader = std::thread::spawn(move || {
@@ -39,17 +40,17 @@ impl Client {
                 to.lock().expect("no panic while it is held").push(line);
             }
         });
-        Ok(Client { child, lines, reader: Some(reader) })
+        Ok(Client { process, lines, reader: Some(reader) })
     }
 
     /// Its process ID.
     pub fn pid(&self) -> u32 {
-        self.child.id()
+        self.process.id()
     }
 
     /// Whether it still runs.
     pub fn is_running(&mut self) -> bool {
-        matches!(self.child.try_wait(), Ok(None))
+        matches!(self.process.try_wait(), Ok(None))
     }
 
     /// How many lines begin so.
@@ -73,21 +74,21 @@ impl Client {
 
     /// Sends a signal.
     pub fn signal(&self, signal: Signal) -> Result<()> {
-        let pid = Pid::from_raw(self.child.id() as i32).context("pid")?;
+        let pid = Pid::from_raw(self.process.id() as i32).context("pid")?;
         Ok(kill_process(pid, signal)?)
     }
 
     /// Writes a line to its stdin.
     pub fn tell(&mut self, line: &str) -> Result<()> {
-        Ok(writeln!(self.child.stdin.as_mut().context("its stdin is closed")?, "{line}")?)
+        Ok(writeln!(self.process.stdin.as_mut().context("its stdin is closed")?, "{line}")?)
     }
 
     /// Closes its stdin, and waits until it has ended well.
     pub fn end(&mut self, limit: Duration) -> Result<()> {
-        drop(self.child.stdin.take());
+        drop(self.process.stdin.take());
         let mut ended = None;
         wait_until(limit, || {
-            ended = self.child.try_wait().ok().flatten();
+            ended = self.process.try_wait().ok().flatten();
             ended.is_some()
         });
         let status = ended.with_context(|| format!("it does not end: {}", tail(&self.lines)))?;
@@ -96,13 +97,6 @@ impl Client {
             let _ = reader.join();
         }
         Ok(())
-    }
-}
-
-impl Drop for Client {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

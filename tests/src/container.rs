@@ -5,10 +5,11 @@ use std::fmt::Write;
 use std::fs::File;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use std::process::{Command, ExitStatus, Output, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::process::Process;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::binaries::{Program, source_dir};
@@ -151,8 +152,8 @@ impl Image {
     pub fn spawn(&self, place: &Place, run: &Run, log: &Path) -> Result<Container> {
         let out = File::options().create(true).append(true).open(log)?;
         let mut command = self.start(place, run);
-        let child = command.stdout(out.try_clone()?).stderr(out).spawn()?;
-        Ok(Container { child, log: log.to_owned() })
+        let process = Process::spawn(command.stdout(out.try_clone()?).stderr(out))?;
+        Ok(Container { process, log: log.to_owned() })
     }
 
     /// Runs a container to its end.
@@ -164,7 +165,7 @@ impl Image {
 
 /// A running container; killed when dropped.
 pub struct Container {
-    child: Child,
+    process: Process,
     log: PathBuf,
 }
 
@@ -179,22 +180,15 @@ impl Container {
     /// # Errors
     /// It does not end, or not well.
     pub fn stop(mut self) -> Result<()> {
-        kill_process(Pid::from_raw(self.child.id() as i32).context("pid")?, Signal::TERM)?;
+        kill_process(Pid::from_raw(self.process.id() as i32).context("pid")?, Signal::TERM)?;
         let mut status = None;
         wait_until(STOP_LIMIT, || {
-            status = self.child.try_wait().ok().flatten();
+            status = self.process.try_wait().ok().flatten();
             status.is_some()
         });
         // As upstream, the store ends by the signal.
         let is_well = |status: ExitStatus| status.success() || status.signal() == Some(Signal::TERM.as_raw());
         ensure!(status.is_some_and(is_well), "it ended with {status:?}: {}", self.output());
         Ok(())
-    }
-}
-
-impl Drop for Container {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

@@ -3,18 +3,17 @@
 //! Milvus listens on all interfaces whatever it is told, so it lives in a [`Place::Namespace`]; so do the programs that talk to it.
 
 use std::ffi::OsStr;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use eyrie_test_support::process::Process;
+pub use eyrie_test_support::waiting::wait_until;
 
 /// `ip link set lo up` in Python, for a machine without iproute2. The request is `SIOCSIFFLAGS`.
 const RAISE_LOOPBACK: &str =
     "import fcntl, socket, struct; fcntl.ioctl(socket.socket(), 0x8914, struct.pack('16sH22x', b'lo', 1))";
-
-const POLL_PAUSE_MIN: Duration = Duration::from_millis(20);
-const POLL_PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// A network to run in. Cheap to clone; the namespace ends with the last clone.
 #[derive(Clone, Default)]
@@ -28,7 +27,7 @@ pub enum Place {
 
 /// The process that holds a network namespace open.
 pub struct Namespace {
-    holder: Child,
+    holder: Process,
     by_root: bool,
 }
 
@@ -44,13 +43,12 @@ impl Place {
                       { ip link set lo up 2> /dev/null || python3 -c \"$0\"; } && echo up && exec sleep 86400";
         unshare.args(["sh", "-c", script, RAISE_LOOPBACK]);
         unshare.stdin(Stdio::null()).stdout(Stdio::piped());
-        let mut holder = unshare.spawn().context("start `unshare` (Debian package util-linux is needed)")?;
+        let mut holder =
+            Process::spawn(&mut unshare).context("start `unshare` (Debian package util-linux is needed)")?;
         let mut said = String::new();
         let out = holder.stdout.take().context("stdout of unshare")?;
         std::io::BufRead::read_line(&mut std::io::BufReader::new(out), &mut said)?;
         if said.trim() != "up" {
-            let _ = holder.kill();
-            let _ = holder.wait();
             bail!("could not make a network namespace: run as root, or allow unprivileged user namespaces");
         }
         Ok(Place::Namespace(Arc::new(Namespace { holder, by_root })))
@@ -112,28 +110,5 @@ impl Place {
         }
         let out = self.command("curl").args(["-sf", "-m", "5", url]).stdin(Stdio::null()).output().ok()?;
         out.status.success().then(|| String::from_utf8_lossy(&out.stdout).into_owned())
-    }
-}
-
-impl Drop for Namespace {
-    fn drop(&mut self) {
-        let _ = self.holder.kill();
-        let _ = self.holder.wait();
-    }
-}
-
-/// Waits until `ready` says yes; `false` when the time is over.
-pub fn wait_until(limit: Duration, mut ready: impl FnMut() -> bool) -> bool {
-    let began = Instant::now();
-    loop {
-        let asked = Instant::now();
-        if ready() {
-            return true;
-        }
-        if began.elapsed() >= limit {
-            return false;
-        }
-        // Many conditions start a program. Asking without rest would take the processor from what is awaited.
-        std::thread::sleep(asked.elapsed().saturating_mul(3).clamp(POLL_PAUSE_MIN, POLL_PAUSE_MAX));
     }
 }

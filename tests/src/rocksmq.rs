@@ -3,9 +3,10 @@
 use std::fmt::Write as _;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{ChildStdout, Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::process::Process;
 
 use crate::binaries::source_dir;
 use crate::peers;
@@ -22,7 +23,7 @@ const STREAMING_PREFIX: &str = "fffefdfc";
 
 /// An open database; killed on drop.
 pub struct RocksDb {
-    child: Child,
+    process: Process,
     answers: BufReader<ChildStdout>,
 }
 
@@ -33,9 +34,9 @@ impl RocksDb {
         let mut python = Command::new("python3");
         python.arg("-B").arg(source_dir().join("python/rocksdb_shell.py")).arg(&library).arg(folder);
         python.env("LD_LIBRARY_PATH", library.parent().context("its folder")?);
-        let mut child = python.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let mut process = Process::spawn(python.stdin(Stdio::piped()).stdout(Stdio::piped()))?;
 
-        let mut database = Self { answers: BufReader::new(child.stdout.take().context("its output")?), child };
+        let mut database = Self { answers: BufReader::new(process.stdout.take().context("its output")?), process };
         database.read_answer()?;
         Ok(database)
     }
@@ -57,7 +58,7 @@ impl RocksDb {
 
     /// Runs a command of `python/rocksdb_shell.py`, and returns its output.
     pub fn ask(&mut self, command: &str) -> Result<String> {
-        writeln!(self.child.stdin.as_ref().context("its input")?, "{command}")?;
+        writeln!(self.process.stdin.as_ref().context("its input")?, "{command}")?;
         self.read_answer()
     }
 
@@ -65,13 +66,6 @@ impl RocksDb {
         let mut line = String::new();
         ensure!(self.answers.read_line(&mut line)? > 0, "RocksDB has ended");
         Ok(line)
-    }
-}
-
-impl Drop for RocksDb {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

@@ -1,9 +1,10 @@
 //! The agent's job `bucket`: its alarm, metrics and notices, and `agent.heal`.
 
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::process::Process;
 use eyrie_test_support::{assert_says, phrase};
 use eyrie_tests::backup::value;
 use eyrie_tests::place::{Place, wait_until};
@@ -17,7 +18,7 @@ const DAMAGED_FILES: &str = "eyrie_backup_bucket_damaged{what=\"files\"}";
 
 struct Agent<'m> {
     milvus: &'m SmallMilvus,
-    child: Child,
+    _process: Process,
     port: u16,
 }
 
@@ -95,8 +96,8 @@ impl<'m> Agent<'m> {
         ))?;
         let mut command = milvus.eyrie.agent(&["--config", "eyrie.yaml", "--take-over"])?;
         let log = std::fs::File::create(milvus.path("agent.log"))?;
-        let child = command.current_dir(milvus.path("")).stdout(Stdio::null()).stderr(log).spawn()?;
-        Ok(Self { milvus, child, port })
+        let process = Process::spawn(command.current_dir(milvus.path("")).stdout(Stdio::null()).stderr(log))?;
+        Ok(Self { milvus, _process: process, port })
     }
 
     fn metrics(&self) -> String {
@@ -126,12 +127,5 @@ impl<'m> Agent<'m> {
 
     fn read(&self, name: &str) -> String {
         std::fs::read_to_string(self.milvus.path(name)).unwrap_or_default()
-    }
-}
-
-impl Drop for Agent<'_> {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

@@ -1,16 +1,17 @@
 //! Woodpecker's own Go module, in the bucket or on a volume, with its keys in a store.
 
 use std::io::{BufRead, BufReader, Write};
-use std::process::{Child, ChildStdout, Stdio};
+use std::process::{ChildStdout, Stdio};
 
 use anyhow::{Context, Result, bail};
+use eyrie_test_support::process::Process;
 use eyrie_tests::peers;
 use eyrie_tests::runbook::{ENDPOINT, Machine};
 use serde_json::{Value, json};
 
 /// A process that has opened one log for writing. It is killed on drop.
 pub(super) struct WoodpeckerPeer {
-    child: Child,
+    process: Process,
     output: BufReader<ChildStdout>,
 }
 
@@ -30,8 +31,8 @@ impl WoodpeckerPeer {
 
         let mut command = machine.place.command(peers::woodpecker(release)?);
         command.arg(machine.path("woodpecker.yaml")).args([ENDPOINT, log]).current_dir(machine.path(""));
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-        let mut peer = Self { output: BufReader::new(child.stdout.take().context("its output")?), child };
+        let mut process = Process::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()))?;
+        let mut peer = Self { output: BufReader::new(process.stdout.take().context("its output")?), process };
         peer.read_answer()?;
         Ok(peer)
     }
@@ -48,7 +49,7 @@ impl WoodpeckerPeer {
     }
 
     fn ask(&mut self, command: &Value) -> Result<Value> {
-        writeln!(self.child.stdin.as_mut().context("its input")?, "{command}")?;
+        writeln!(self.process.stdin.as_mut().context("its input")?, "{command}")?;
         self.read_answer()
     }
 
@@ -61,12 +62,5 @@ impl WoodpeckerPeer {
             }
         }
         bail!("Woodpecker has ended")
-    }
-}
-
-impl Drop for WoodpeckerPeer {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

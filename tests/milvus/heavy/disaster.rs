@@ -3,10 +3,11 @@
 //! long form (`EYRIE_LONG=1`) ten moments of each life; `EYRIE_SEED` repeats a run.
 
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
+use eyrie_test_support::process::Process;
 use eyrie_test_support::says;
 use eyrie_tests::backup::{Backup, value};
 use eyrie_tests::binaries::Program;
@@ -300,17 +301,16 @@ impl Life {
 
 /// A running `eyrie agent`; it is never asked to end.
 struct Agent {
-    child: Child,
+    process: Process,
     log: PathBuf,
 }
 
 impl Agent {
     fn start(eyrie: &Backup, config: &Path, dir: &Path) -> Result<Agent> {
         let log = dir.join("agent.log");
-        let file = std::fs::File::create(&log)?;
         let mut command = eyrie.agent(&["--config", text(config)])?;
-        let child = command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file).spawn()?;
-        Ok(Agent { child, log })
+        let process = Process::spawn_with_log(&mut command, &log)?;
+        Ok(Agent { process, log })
     }
 
     /// Waits until this revision is recoverable, with all objects, and each kind of job has succeeded beside it.
@@ -318,7 +318,7 @@ impl Agent {
         let since = Instant::now();
         let mut page = String::new();
         while since.elapsed() < PATIENCE {
-            if let Some(ended) = self.child.try_wait()? {
+            if let Some(ended) = self.process.try_wait()? {
                 bail!("the agent ended with {ended}\n{}", std::fs::read_to_string(&self.log)?);
             }
             page = place.get(&format!("http://127.0.0.1:{AGENT_PORT}/metrics")).unwrap_or(page);
@@ -334,13 +334,6 @@ impl Agent {
             "revision {revision} is not recoverable in time, or a job did not run\n{page}\n{}",
             std::fs::read_to_string(&self.log)?
         )
-    }
-}
-
-impl Drop for Agent {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

@@ -3,10 +3,11 @@
 use std::collections::HashMap;
 use std::fs::File;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use eyrie_test_support::process::Process;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::Cast;
@@ -46,15 +47,16 @@ pub(super) fn hold(script: &[Step], cast: &Cast) -> Result<Vec<Answer>> {
 
 struct Talk<'a> {
     cast: &'a Cast,
+    /// Dropped before the store and the folder.
+    background: HashMap<String, Background>,
     dir: tempfile::TempDir,
     store: Store,
     words: Words,
-    background: HashMap<String, Background>,
 }
 
 struct Background {
     line: String,
-    child: Child,
+    child: Process,
 }
 
 impl<'a> Talk<'a> {
@@ -126,12 +128,12 @@ impl<'a> Talk<'a> {
         }
         command.stdin(Stdio::null());
         command.stdout(File::create(self.received(name, "out"))?).stderr(File::create(self.received(name, "err"))?);
-        let mut child = command.spawn()?;
+        let mut child = Process::spawn(&mut command)?;
         // Every command prints, ends or watches: one that waits for a lock or an election watches its predecessor.
         let spoke = || !read(&self.received(name, "out")).is_empty();
-        let begun = |child: &mut Child| spoke() || !matches!(child.try_wait(), Ok(None)) || self.watchers() > watchers;
+        let begun =
+            |child: &mut Process| spoke() || !matches!(child.try_wait(), Ok(None)) || self.watchers() > watchers;
         if !wait_until(HEAR_LIMIT, || begun(&mut child)) {
-            let _ = (child.kill(), child.wait());
             bail!("`{line}` prints nothing, and etcd_debugging_mvcc_watcher_total has not grown");
         }
         self.background.insert(name.into(), Background { line: line.into(), child });
@@ -148,7 +150,7 @@ impl<'a> Talk<'a> {
             body.lines().count() + read(&err).lines().filter(|l| !is_log_line(l)).count()
         };
         if !wait_until(HEAR_LIMIT, || count() >= lines || matches!(child.try_wait(), Ok(Some(_)))) {
-            let _ = (child.kill(), child.wait());
+            child.end();
             bail!("`{line}` printed {} of {lines} lines:\n{}{}", count(), read(&out), read(&err));
         }
         std::thread::sleep(QUIET);
@@ -272,15 +274,6 @@ impl<'a> Talk<'a> {
 
     fn received(&self, name: &str, stream: &str) -> std::path::PathBuf {
         self.dir.path().join(format!("{name}.{stream}"))
-    }
-}
-
-impl Drop for Talk<'_> {
-    fn drop(&mut self) {
-        for b in self.background.values_mut() {
-            let _ = b.child.kill();
-            let _ = b.child.wait();
-        }
     }
 }
 

@@ -2,11 +2,12 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, bail};
 use eyrie_test_support::ports::free_address;
+use eyrie_test_support::process::Process;
 use serde_json::Value;
 
 /// Time for the agent to start, or to archive the last insert.
@@ -14,7 +15,7 @@ const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Killed on drop.
 pub(super) struct Agent {
-    pub(super) child: Child,
+    pub(super) process: Process,
     catalog: PathBuf,
 }
 
@@ -30,11 +31,10 @@ impl Agent {
              agent: {{listen: '{listen}'}}\n"
         );
         fs::write(dir.join("eyrie.yaml"), config)?;
-        let log = fs::File::create(dir.join("agent.log"))?;
         let mut command = Command::new(eyrie);
-        command.args(["agent", "--config", "eyrie.yaml"]).current_dir(dir).stdin(Stdio::null());
-        let child = command.stdout(log.try_clone()?).stderr(log).spawn()?;
-        Ok(Self { child, catalog: dir.join("archive/catalog") })
+        command.args(["agent", "--config", "eyrie.yaml"]).current_dir(dir);
+        let process = Process::spawn_with_log(&mut command, &dir.join("agent.log"))?;
+        Ok(Self { process, catalog: dir.join("archive/catalog") })
     }
 
     /// Waits until the writes up to a time are safe. Returns each mark, and when it was recorded.
@@ -57,13 +57,6 @@ impl Agent {
             seq += 1;
         }
         Ok(marks)
-    }
-}
-
-impl Drop for Agent {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

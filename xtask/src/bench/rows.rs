@@ -208,9 +208,9 @@ fn measure(options: &Options, eyrie: Option<&PathBuf>, rate: u64) -> Result<Meas
     };
     let agent = Agent::start(eyrie, &options.dir, &etcd.address.to_string(), &queue)?;
     agent.await_marks(unix_secs(SystemTime::now())?)?;
-    let cpu_before = cpu_of(agent.child.id())?;
+    let cpu_before = cpu_of(agent.process.id())?;
     let (rate, acks) = write(options.seconds)?;
-    let cpu = cpu_of(agent.child.id())?.saturating_sub(cpu_before);
+    let cpu = cpu_of(agent.process.id())?.saturating_sub(cpu_before);
 
     let marks = agent.await_marks(*acks.last().context("no insert was acknowledged")?)?;
     let lag = |ack: &f64| marks.iter().find(|(until, _)| until > ack).map(|(_, recorded)| recorded - ack);
@@ -219,5 +219,5 @@ fn measure(options: &Options, eyrie: Option<&PathBuf>, rate: u64) -> Result<Meas
 
     let cores = std::thread::available_parallelism()?.get() as f64;
     let cpu_share = cpu.as_secs_f64() / (options.seconds as f64 * cores);
-    Ok(Measured { rate, lags, cpu_share, megabytes: memory(agent.child.id(), "VmHWM")? as f64 / 1e6 })
+    Ok(Measured { rate, lags, cpu_share, megabytes: memory(agent.process.id(), "VmHWM")? as f64 / 1e6 })
 }

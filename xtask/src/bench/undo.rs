@@ -5,10 +5,11 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use eyrie_test_support::process::Process;
 
 use super::milvus::Milvus;
 use super::report::median;
@@ -60,8 +61,9 @@ struct Options {
 struct Bench<'o> {
     options: &'o Options,
     eyrie: PathBuf,
+    /// Dropped before Milvus.
+    tail: Option<Process>,
     milvus: Milvus,
-    tail: Option<Child>,
 }
 
 /// `cargo xtask bench undo`.
@@ -151,8 +153,8 @@ impl Bench<'_> {
              milvus: {{bucket: '{objects}', address: '127.0.0.1:{port}', queue: {{type: rocksmq, path: '{dir}/rocksmq'}}}}\n"
         );
         fs::write(self.options.dir.join("eyrie.yaml"), config)?;
-        let log = fs::File::create(self.options.dir.join("tail.log"))?;
-        self.tail = Some(self.command(&["tail"]).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?);
+        let log = self.options.dir.join("tail.log");
+        self.tail = Some(Process::spawn_with_log(&mut self.command(&["tail"]), &log)?);
         Ok(())
     }
 
@@ -194,14 +196,5 @@ impl Bench<'_> {
 
     fn session(&self, args: &[&str]) -> Result<String> {
         self.milvus.python(SESSION, &args.iter().map(|arg| (*arg).to_owned()).collect::<Vec<_>>())
-    }
-}
-
-impl Drop for Bench<'_> {
-    fn drop(&mut self) {
-        if let Some(tail) = &mut self.tail {
-            let _ = tail.kill();
-            let _ = tail.wait();
-        }
     }
 }

@@ -10,4 +10,5 @@ pub mod peers;
 pub mod ports;
 pub mod process;
 pub mod tiers;
+pub mod waiting;
 pub mod wording;

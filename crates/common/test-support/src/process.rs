@@ -5,12 +5,14 @@ use std::io::{Error, Result};
 use std::ops::{Deref, DerefMut};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use crate::waiting::poll_until;
 
 /// Time for a server to start, long enough for a busy machine.
 const START_LIMIT: Duration = Duration::from_secs(240);
-const POLL_PAUSE_MIN: Duration = Duration::from_millis(20);
-const POLL_PAUSE_MAX: Duration = Duration::from_millis(500);
+/// Short, because benchmarks measure how long a server needs to start.
+const START_PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// A process that is killed on drop.
 #[derive(Debug)]
@@ -31,16 +33,18 @@ impl Process {
 
     /// Waits until this server is ready. Returns false if it has ended, or needs too long.
     pub fn await_start(&mut self, mut is_ready: impl FnMut() -> bool) -> bool {
-        let began = Instant::now();
-        while began.elapsed() < START_LIMIT && matches!(self.try_wait(), Ok(None)) {
-            let asked = Instant::now();
-            if is_ready() {
-                return true;
-            }
-            // A question may start a program, and would then take the processor from the server.
-            std::thread::sleep(asked.elapsed().saturating_mul(3).clamp(POLL_PAUSE_MIN, POLL_PAUSE_MAX));
-        }
-        false
+        let mut has_ended = false;
+        let is_in_time = poll_until(START_LIMIT, START_PAUSE_MAX, || {
+            has_ended = !matches!(self.try_wait(), Ok(None));
+            has_ended || is_ready()
+        });
+        is_in_time && !has_ended
+    }
+
+    /// Kills the process if it still runs, and waits for its end.
+    pub fn end(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
     }
 }
 
@@ -66,7 +70,6 @@ impl DerefMut for Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        self.end();
     }
 }

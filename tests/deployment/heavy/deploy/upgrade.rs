@@ -1,11 +1,10 @@
 //! `helm upgrade` against a real API server of Kubernetes, which has Eyrie as its store. No pods run.
 
-use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_test_support::process::Process;
 use eyrie_tests::binaries::Program;
 use eyrie_tests::certificates::{Authority, Says};
 use eyrie_tests::peers;
@@ -95,7 +94,7 @@ fn a_release_is_resized_only_with_a_majority_and_stays_at_zero_replicas() -> Res
 
 /// An API server in a network of its own; killed when dropped.
 struct Kubernetes {
-    server: Child,
+    _server: Process,
     _store: Store,
     place: Place,
     ca: PathBuf,
@@ -112,16 +111,15 @@ impl Kubernetes {
         std::fs::write(dir.path().join("tokens"), format!("{TOKEN},admin,1,system:masters\n"))?;
 
         let log_path = dir.path().join("api-server.log");
-        let log = File::create(&log_path)?;
         let mut command = place.command(peers::api_server()?);
         command.current_dir(dir.path()).arg(format!("--etcd-servers=http://{}", store.endpoint()));
         command.args(["--bind-address=127.0.0.1", "--advertise-address", super::OUTSIDE, "--token-auth-file=tokens"]);
         command.args(["--tls-cert-file", pair.cert(), "--tls-private-key-file", pair.key()]);
         command.args(["--service-account-key-file", pair.key(), "--service-account-signing-key-file", pair.key()]);
         command.args(["--service-account-issuer", URL, "--service-cluster-ip-range=10.96.0.0/24"]);
-        let server = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;
+        let server = Process::spawn_with_log(&mut command, &log_path)?;
 
-        let kubernetes = Self { server, _store: store, place, ca: authority.certificate(), dir };
+        let kubernetes = Self { _server: server, _store: store, place, ca: authority.certificate(), dir };
         let is_ready =
             || ["/readyz", "/api/v1/namespaces/default"].iter().all(|path| kubernetes.request(path, &[]).is_ok());
         ensure!(wait_until(START_LIMIT, is_ready), "no API server: {}", std::fs::read_to_string(log_path)?);
@@ -143,13 +141,6 @@ impl Kubernetes {
     /// The `spec` of a StatefulSet.
     fn read_spec(&self, name: &str) -> Result<Value> {
         Ok(serde_json::from_str::<Value>(&self.request(&path_of(name), &[])?)?["spec"].take())
-    }
-}
-
-impl Drop for Kubernetes {
-    fn drop(&mut self) {
-        let _ = self.server.kill();
-        let _ = self.server.wait();
     }
 }
 

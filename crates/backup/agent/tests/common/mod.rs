@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use eyrie_api::pb::kv_client::KvClient;
@@ -27,6 +27,7 @@ use eyrie_restore::whole::{ObjectMode, Request};
 use eyrie_source::etcd::Source;
 use eyrie_source::milvus_bucket::MilvusBucket;
 use eyrie_test_support::ports;
+use eyrie_test_support::process::Process;
 use tonic::transport::{Channel, Endpoint};
 
 pub(crate) mod days;
@@ -42,7 +43,7 @@ use escape::unescape;
 
 /// A member of upstream's etcd, killed on drop.
 pub(crate) struct Etcd {
-    child: Child,
+    process: Process,
     pub(crate) endpoint: String,
     pub(crate) kv: KvClient<Channel>,
     args: Vec<String>,
@@ -76,7 +77,7 @@ impl Etcd {
             ];
             let args: Vec<String> = args.as_flattened().iter().map(|arg| (*arg).to_owned()).collect();
             let channel = Endpoint::from_shared(client.clone()).unwrap().connect_lazy();
-            cluster.push(Self { child: spawn(&args), endpoint: client, kv: KvClient::new(channel), args, _dir: dir });
+            cluster.push(Self { process: spawn(&args), endpoint: client, kv: KvClient::new(channel), args, _dir: dir });
         }
         for etcd in &mut cluster {
             etcd.ready().await;
@@ -97,8 +98,7 @@ impl Etcd {
 
     /// Kills the process.
     pub(crate) fn kill(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.process.end();
     }
 
     /// Restarts it with its data and waits until it is ready.
@@ -109,7 +109,7 @@ impl Etcd {
 
     /// Restarts it with its data without waiting.
     pub(crate) fn spawn_again(&mut self) {
-        self.child = spawn(&self.args);
+        self.process = spawn(&self.args);
     }
 
     pub(crate) async fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> i64 {
@@ -137,17 +137,11 @@ impl Etcd {
     }
 }
 
-impl Drop for Etcd {
-    fn drop(&mut self) {
-        self.kill();
-    }
-}
-
-fn spawn(args: &[String]) -> Child {
+fn spawn(args: &[String]) -> Process {
     let program = eyrie_test_support::peers::old_etcd().unwrap().join("etcd");
     let mut command = Command::new(program);
     command.arg("--unsafe-no-fsync").args(args).stdin(Stdio::null()).stdout(Stdio::null());
-    command.spawn().unwrap()
+    Process::spawn(&mut command).unwrap()
 }
 
 /// Keys and objects of one flushed segment, recorded from a real Milvus 2.3.

@@ -1,10 +1,11 @@
 //! Runs object servers as child processes, and tests common to all of them.
 
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use eyrie_test_support::ports;
+use eyrie_test_support::process::Process;
 
 use eyrie_object_storage::bucket::{Bucket, SecretSource};
 use eyrie_object_storage::mirror::{Options, mirror};
@@ -15,7 +16,7 @@ const START_LIMIT: Duration = Duration::from_secs(120);
 
 /// A running server, stopped on drop.
 pub(crate) struct Server {
-    child: Child,
+    process: Process,
     pub(crate) dir: tempfile::TempDir,
     pub(crate) endpoint: String,
 }
@@ -25,15 +26,14 @@ impl Server {
     pub(crate) async fn start(program: PathBuf, args: impl FnOnce(u16) -> Vec<String>) -> Server {
         let port = ports::free().unwrap();
         let dir = tempfile::tempdir().unwrap();
-        let log = std::fs::File::create(dir.path().join("log")).unwrap();
         let mut command = Command::new(program);
         command.args(args(port)).current_dir(dir.path());
-        let child = command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap();
-        let mut server = Server { child, dir, endpoint: format!("http://127.0.0.1:{port}") };
+        let process = Process::spawn_with_log(&mut command, &dir.path().join("log")).unwrap();
+        let mut server = Server { process, dir, endpoint: format!("http://127.0.0.1:{port}") };
         let began = Instant::now();
         while tokio::net::TcpStream::connect(("127.0.0.1", port)).await.is_err() {
             let log = std::fs::read_to_string(server.dir.path().join("log")).unwrap_or_default();
-            assert!(server.child.try_wait().unwrap().is_none(), "the server ended:\n{log}");
+            assert!(server.process.try_wait().unwrap().is_none(), "the server ended:\n{log}");
             assert!(began.elapsed() < START_LIMIT, "the server does not listen:\n{log}");
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
@@ -45,13 +45,6 @@ impl Server {
         let path = self.dir.path().join(name);
         std::fs::write(&path, format!("{text}\n")).unwrap();
         SecretSource::File(path)
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

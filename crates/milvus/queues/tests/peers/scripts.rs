@@ -2,7 +2,9 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{ChildStdout, Command, Stdio};
+
+use eyrie_test_support::process::Process;
 
 pub(crate) fn python(script: &str) -> Command {
     let mut command = Command::new("python3");
@@ -13,7 +15,7 @@ pub(crate) fn python(script: &str) -> Command {
 
 /// A script that uses a library of Milvus. It is killed on drop.
 pub(crate) struct Peer {
-    child: Child,
+    process: Process,
     output: BufReader<ChildStdout>,
 }
 
@@ -23,15 +25,15 @@ impl Peer {
         let libraries = eyrie_test_support::peers::milvus().unwrap().join("dist/bin");
         let mut command = python(script);
         command.arg(libraries.join(library)).args(arguments).env("LD_LIBRARY_PATH", &libraries);
-        let mut child = command.spawn().unwrap();
-        let mut peer = Self { output: BufReader::new(child.stdout.take().unwrap()), child };
+        let mut process = Process::spawn(&mut command).unwrap();
+        let mut peer = Self { output: BufReader::new(process.stdout.take().unwrap()), process };
         let line = peer.read_line();
         (peer, line)
     }
 
     /// Sends a line, and returns the response.
     pub(crate) fn run(&mut self, command: &str) -> String {
-        writeln!(self.child.stdin.as_mut().unwrap(), "{command}").unwrap();
+        writeln!(self.process.stdin.as_mut().unwrap(), "{command}").unwrap();
         self.read_line()
     }
 
@@ -39,12 +41,5 @@ impl Peer {
         let mut line = String::new();
         assert!(self.output.read_line(&mut line).unwrap() > 0, "the script has ended");
         line.trim().to_owned()
-    }
-}
-
-impl Drop for Peer {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

@@ -8,6 +8,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use eyrie_test_support::ports;
+use eyrie_test_support::process::Process;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::normal;
@@ -59,7 +60,7 @@ pub(crate) fn ours() -> PathBuf {
 
 /// A running upstream etcd.
 pub(crate) struct Server {
-    child: Child,
+    _process: Process,
     dir: tempfile::TempDir,
     endpoint: String,
     encrypted: bool,
@@ -93,7 +94,7 @@ impl Server {
         let (client_url, listen_peer) =
             (format!("{scheme}://127.0.0.1:{client}"), format!("http://127.0.0.1:{peer_port}"));
         let log = std::fs::File::create(dir.path().join("etcd.log")).expect("log file");
-        let child = Command::new(peer("etcd"))
+        let process = Command::new(peer("etcd"))
             .args(["--name", "m1", "--data-dir"])
             .arg(dir.path().join("data"))
             .args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url])
@@ -103,9 +104,10 @@ impl Server {
             .stdout(Stdio::null())
             .stderr(log)
             .spawn()
+            .map(Process::from)
             .expect("start etcd");
         let endpoint = format!("127.0.0.1:{client}");
-        let server = Server { child, dir, endpoint, encrypted: scheme == "https", known: Mutex::default() };
+        let server = Server { _process: process, dir, endpoint, encrypted: scheme == "https", known: Mutex::default() };
         server.wait();
         server
     }
@@ -197,13 +199,6 @@ impl Server {
         stream.read_to_string(&mut page).expect("read the metrics");
         let line = page.lines().find(|line| line.starts_with(r#"grpc_server_started_total{grpc_method="Watch""#));
         line.and_then(|line| line.rsplit(' ').next()?.parse().ok()).expect("a count of watch streams")
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

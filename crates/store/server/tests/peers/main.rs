@@ -4,7 +4,7 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,6 +12,7 @@ use eyrie_server::ServeError;
 use eyrie_server::http::{BoxFuture, Context, HealthSource, grpc_service, router};
 use eyrie_server::metrics::Metrics;
 use eyrie_test_support::ports;
+use eyrie_test_support::process::Process;
 
 /// Time limit for a response.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -325,7 +326,7 @@ fn without_numbers(body: &str) -> String {
 
 /// A running etcd, which is stopped at the end of the test.
 struct Upstream {
-    child: Child,
+    _process: Process,
     client: SocketAddr,
     _dir: tempfile::TempDir,
 }
@@ -335,7 +336,7 @@ impl Upstream {
         let dir = tempfile::tempdir().unwrap();
         let port = || SocketAddr::from(([127, 0, 0, 1], ports::free().unwrap()));
         let (client, peer) = (port(), port());
-        let mut child = Command::new(binary())
+        let mut process = Command::new(binary())
             .args(["--name", "default", "--data-dir"])
             .arg(dir.path().join("data"))
             .args([
@@ -350,20 +351,14 @@ impl Upstream {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
+            .map(Process::from)
             .unwrap();
         let end = Instant::now() + Duration::from_secs(30);
         while !ask(client, &Step("GET", "/health", "", &[])).contains("true") {
-            assert!(Instant::now() < end && child.try_wait().unwrap().is_none(), "upstream etcd did not start");
+            assert!(Instant::now() < end && process.try_wait().unwrap().is_none(), "upstream etcd did not start");
             std::thread::sleep(Duration::from_millis(50));
         }
-        Self { child, client, _dir: dir }
-    }
-}
-
-impl Drop for Upstream {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        Self { _process: process, client, _dir: dir }
     }
 }
 
