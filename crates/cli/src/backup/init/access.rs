@@ -25,15 +25,10 @@ pub(super) struct AccessFlags {
     milvus_user: Option<String>,
     /// Send alarms to this webhook: Slack, Teams, Feishu, Lark, DingTalk, PagerDuty, or any other; may be repeated
     #[arg(long, value_name = "URL")]
-    notify: Vec<String>,
+    pub(super) notify: Vec<String>,
 }
 
 impl AccessFlags {
-    /// Whether the user has named receivers, which then get a test.
-    pub(super) fn has_receivers(&self) -> bool {
-        !self.notify.is_empty()
-    }
-
     /// The login of the flag and the variable, if one of them is given and Milvus needs one.
     pub(super) fn read_login(&self, milvus: &Milvus) -> Result<Option<Login>> {
         let password = std::env::var(PASSWORD_VARIABLE).ok().filter(|password| !password.is_empty());
@@ -52,22 +47,27 @@ impl AccessFlags {
             }),
         }
     }
+}
 
-    /// What an earlier run has installed, changed by the flags.
-    pub(super) fn choose(&self, milvus: &Milvus, installed: &AgentFiles, login: Option<Login>) -> Result<Access> {
-        let is_web = |address: &&String| ["https://", "http://"].iter().any(|scheme| address.starts_with(scheme));
-        if !self.notify.iter().all(|address| is_web(&address)) {
-            return Err(invalid("--notify is not a URL", "pass a webhook URL that begins with https://"));
-        }
-
-        let mut access = Access::of(installed);
-        if self.has_receivers() {
-            access.webhooks = self.notify.iter().map(|address| Secret::new(address)).collect();
-        }
-        access.login = login.or(access.login);
-        access.server_name = milvus.server_certificates().and_then(find_server_name);
-        Ok(access)
+/// What an earlier run has installed, changed by the login and the webhooks that the user has given.
+pub(super) fn choose_access(
+    milvus: &Milvus,
+    installed: &AgentFiles,
+    login: Option<Login>,
+    webhooks: &[String],
+) -> Result<Access> {
+    let is_web = |address: &String| ["https://", "http://"].iter().any(|scheme| address.starts_with(scheme));
+    if !webhooks.iter().all(is_web) {
+        return Err(invalid("--notify is not a URL", "pass a webhook URL that begins with https://"));
     }
+
+    let mut access = Access::of(installed);
+    if !webhooks.is_empty() {
+        access.webhooks = webhooks.iter().map(|address| Secret::new(address)).collect();
+    }
+    access.login = login.or(access.login);
+    access.server_name = milvus.server_certificates().and_then(find_server_name);
+    Ok(access)
 }
 
 /// The login with which Milvus began.

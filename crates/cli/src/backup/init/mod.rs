@@ -15,13 +15,13 @@ mod workers;
 use std::path::{Path, PathBuf};
 
 pub(super) use eyrie_agent::init::keys::KEY_FILE;
-use eyrie_agent::init::{archive, invalid};
+use eyrie_agent::init::{Checks, Findings, archive, invalid};
 use eyrie_deployment::compose::Compose;
 use eyrie_deployment::init::config::Archive;
-use eyrie_deployment::init::{Choices, ComposeSite, HostSite, KubernetesSite, Record, Site};
+use eyrie_deployment::init::{AgentFiles, Choices, ComposeSite, HostSite, KubernetesSite, Milvus, Record, Site};
 use eyrie_deployment::kubernetes::{Installation, ReleaseName};
 use eyrie_deployment::limits::WORKERS_MAX;
-use eyrie_deployment::settings::Overrides;
+use eyrie_deployment::settings::{Login, Overrides};
 use eyrie_deployment::{ErrorKind, Result};
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl};
 
@@ -29,7 +29,7 @@ use self::access::AccessFlags;
 pub(super) use self::access::ask_hidden;
 use self::inside::Step;
 use self::key_flags::KeyFlags;
-use self::prepare::Prepared;
+use self::prepare::{Frontend, InitRequest, Note, Prepared, draft_files, prepare};
 use self::verify::Start;
 use super::{DONE, Exit, FAILED, failed, refused};
 use crate::output::{file_content, line};
@@ -128,7 +128,7 @@ impl Init {
         }
 
         // an error may refer to what was found
-        let prepared = self.prepare(&self.set).inspect_err(|_| facts::print(true));
+        let prepared = prepare(&self.request(), &self).inspect_err(|_| facts::print(true));
         let prepared = prepared.map_err(|error| refused(&error.safe(NOT_INSTALLED)))?;
         let outcome = self.apply(&prepared);
         facts::print(true);
@@ -137,9 +137,20 @@ impl Init {
         outcome.map_err(|error| failed(&error))
     }
 
+    fn request(&self) -> InitRequest {
+        InitRequest {
+            assignments: self.set.clone(),
+            keys: self.keys.to_choice(),
+            webhooks: self.access.notify.clone(),
+            replaces: self.replace,
+            names_image: self.image.is_some(),
+            continues_archive: self.continue_archive,
+        }
+    }
+
     fn print_files(&self) -> Result<()> {
         let (site, archive) = self.find(&Overrides::parse(&self.set)?)?;
-        let (files, advice) = self.draft_files(site.as_ref(), &archive)?;
+        let (files, advice) = draft_files(&self.request(), self, site.as_ref(), &archive)?;
         file_content(&site.print(&files));
 
         eprintln!("This output contains secrets: do not commit it unencrypted. Nothing was checked or installed.");
@@ -196,7 +207,9 @@ impl Init {
             facts::note(format!("Warning: other commands will need {flags}: {}.", error.cause()));
         }
     }
+}
 
+impl Frontend for Init {
     fn find(&self, overrides: &Overrides) -> Result<(Box<dyn Site>, Archive)> {
         let address = self.archive.as_deref().unwrap_or_default();
         let mut bucket: BucketConfig = crate::mirror::config(address, self.archive_config.as_deref(), None)
@@ -235,6 +248,22 @@ impl Init {
         }
         let archive = archive::for_agent(bucket, &site.layout().secrets, self.archive_config.is_some())?;
         Ok((site, archive))
+    }
+
+    fn check(&self, site: &dyn Site, files: &AgentFiles, checks: Checks) -> Result<Findings> {
+        inside::check(site, files, checks)
+    }
+
+    fn read_login(&self, milvus: &Milvus) -> Result<Option<Login>> {
+        self.access.read_login(milvus)
+    }
+
+    fn ask_login(&self) -> Option<Login> {
+        access::ask_login(None)
+    }
+
+    fn note(&self, note: Note<'_>) {
+        facts::note(report::describe_note(note));
     }
 }
 

@@ -1,18 +1,70 @@
 //! Decides which files the agent gets, and tests them before anything is installed.
 
+use eyrie_agent::init::keys::{self, KeyChoice};
 use eyrie_agent::init::plan::{self, Plan, Situation};
-use eyrie_agent::init::{Checks, Findings, archive, invalid, keys};
+use eyrie_agent::init::{Checks, Findings, archive, invalid};
 use eyrie_deployment::Result;
 use eyrie_deployment::init::config::{Access, Archive, Keys, agent_files};
 use eyrie_deployment::init::{
     AgentFiles, AgentState, Edits, Locations, Milvus, Record, Site, carry_over, parse_config,
 };
-use eyrie_deployment::settings::{Overrides, RunningSettings};
+use eyrie_deployment::settings::{Login, Overrides, RunningSettings};
 use eyrie_restore::live::ApiState;
 use eyrie_text::printable;
 
-use super::access::{LOGIN_ADVICE, ask_login, first_login};
-use super::{Init, facts, inside, report};
+use super::access::{LOGIN_ADVICE, choose_access, first_login};
+
+/// What the user asks of `init`, apart from the Milvus and the archive.
+pub(super) struct InitRequest {
+    /// Settings of Milvus that the user states, as `NAME=VALUE`; `NAME` alone removes one.
+    pub(super) assignments: Vec<String>,
+    pub(super) keys: KeyChoice,
+    /// The URLs that get the agent's notifications. If there are none, the installed ones stay.
+    pub(super) webhooks: Vec<String>,
+    /// Whether an installed configuration is rewritten.
+    pub(super) replaces: bool,
+    /// Whether the user has named a container image.
+    pub(super) names_image: bool,
+    /// The user says that the backups in the archive belong to this Milvus.
+    pub(super) continues_archive: bool,
+}
+
+/// What the preparation needs from the program that calls it.
+pub(super) trait Frontend {
+    /// Finds the Milvus and the archive that the user has named.
+    fn find(&self, overrides: &Overrides) -> Result<(Box<dyn Site>, Archive)>;
+
+    /// Runs the checks of these files where the agent runs.
+    fn check(&self, site: &dyn Site, files: &AgentFiles, checks: Checks) -> Result<Findings>;
+
+    /// The login that the user has given for this Milvus, if any.
+    fn read_login(&self, milvus: &Milvus) -> Result<Option<Login>>;
+
+    /// Asks the user for a login, after Milvus has denied access. `None` if there is no answer.
+    fn ask_login(&self) -> Option<Login>;
+
+    /// Tells the user what was found or decided.
+    fn note(&self, note: Note<'_>);
+}
+
+/// A fact for the report of `init`.
+#[derive(Clone, Copy)]
+pub(super) enum Note<'a> {
+    /// The Milvus that was found.
+    Milvus(&'a Milvus),
+    /// The result of the checks.
+    Checked(&'a Findings),
+    /// The `mq.type` in Milvus's store, which overrides Milvus's files.
+    StoredQueue(&'a str),
+    /// The settings that the running Milvus reports, which override Milvus's files.
+    RunningNames(&'a [String]),
+    /// The installed configuration and image stay, although new ones would differ.
+    KeptFiles,
+    /// The settings that the new configuration adds.
+    Added(&'a [String]),
+    /// The user's changes that the new configuration keeps.
+    KeptEdits(&'a [String]),
+}
 
 /// What is known before anything is installed.
 pub(super) struct Prepared {
@@ -91,7 +143,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    fn check(&self, state: &AgentState, tests_notices: bool) -> Result<Findings> {
+    fn check(&self, frontend: &dyn Frontend, state: &AgentState, tests_notices: bool) -> Result<Findings> {
         let files = if self.keeps_files { self.installed.clone() } else { self.write(&Keys::default()).0 };
         let in_agent = self.keeps_files && *state == AgentState::Running;
         let checks = Checks {
@@ -100,7 +152,7 @@ impl<'a> Draft<'a> {
             stops_at_other_queue: self.follows_stored_queue,
             stops_at_other_names: self.follows_running_names && !self.keeps_files,
         };
-        inside::check(self.site, &files, checks)
+        frontend.check(self.site, &files, checks)
     }
 
     /// Tries Milvus's first password, unless there is another.
@@ -113,144 +165,158 @@ impl<'a> Draft<'a> {
     }
 }
 
-impl Init {
-    /// The files for `--print`, and where their private key is.
-    pub(super) fn draft_files(&self, site: &dyn Site, archive: &Archive) -> Result<(AgentFiles, String)> {
-        let installed = site.read_files()?;
-        let key_choice = self.keys.to_choice();
-        let (keys, advice) = key_choice.choose(key_choice.read()?, &installed, &[])?;
-        let access = self.access.choose(site.milvus(), &installed, self.access.read_login(site.milvus())?)?;
-        let mut draft = Draft { access, ..Draft::new(site, archive, &installed) };
-        draft.guess_login();
-        Ok((draft.write(&keys).0, advice))
+/// The agent's files, without any check, and the advice on their private key.
+///
+/// # Errors
+/// The installed files cannot be read, or the keys, the login or a webhook are not valid.
+pub(super) fn draft_files(
+    request: &InitRequest,
+    frontend: &dyn Frontend,
+    site: &dyn Site,
+    archive: &Archive,
+) -> Result<(AgentFiles, String)> {
+    let installed = site.read_files()?;
+    let (keys, advice) = request.keys.choose(request.keys.read()?, &installed, &[])?;
+    let access = choose_access(site.milvus(), &installed, frontend.read_login(site.milvus())?, &request.webhooks)?;
+    let mut draft = Draft { access, ..Draft::new(site, archive, &installed) };
+    draft.guess_login();
+    Ok((draft.write(&keys).0, advice))
+}
+
+/// Finds Milvus, runs the checks, and chooses the agent's files. May create the archive's bucket and the key file.
+///
+/// # Errors
+/// A check has failed, or the request contradicts the installed agent or the archive.
+pub(super) fn prepare(request: &InitRequest, frontend: &dyn Frontend) -> Result<Prepared> {
+    prepare_with(request, frontend, &request.assignments)
+}
+
+/// `assignments` are those of the request, and those that earlier attempts have learned from Milvus.
+fn prepare_with(request: &InitRequest, frontend: &dyn Frontend, assignments: &[String]) -> Result<Prepared> {
+    let overrides = &Overrides::parse(assignments)?;
+    let (site, archive) = frontend.find(overrides)?;
+    let given = request.keys.read()?;
+    let note_milvus = || frontend.note(Note::Milvus(site.milvus()));
+
+    let installed = site.read_files()?;
+    let state = site.state()?;
+    let is_same_archive = archive::is_in(&archive, &installed.config);
+    let mut draft = Draft::new(site.as_ref(), &archive, &installed);
+    let mut warnings = compare_installed(request, &draft, is_same_archive).inspect_err(|_| note_milvus())?;
+    let findings =
+        complete_and_check(request, frontend, &mut draft, &state, overrides).inspect_err(|_| note_milvus())?;
+    if findings.has_other_queue
+        && let Some(kind) = &findings.stored_queue
+    {
+        frontend.note(Note::StoredQueue(kind));
+        return prepare_with(request, frontend, &[assignments, &[format!("mq.type={kind}")]].concat());
+    }
+    if !findings.other_names.is_empty() {
+        frontend.note(Note::RunningNames(&findings.other_names));
+        return prepare_with(request, frontend, &[assignments, &findings.other_names].concat());
+    }
+    note_milvus();
+    frontend.note(Note::Checked(&findings));
+
+    let keeps_files = draft.keeps_files;
+    let situation = Situation { state, keeps_files, is_same_archive, is_confirmed: request.continues_archive };
+    let plan = plan::decide(&situation, &findings)?;
+    let is_clear = !installed.config.is_empty() && !request.replaces && keys::configured(&installed.config).is_empty();
+    let (keys, key_advice) = if is_clear {
+        let advice = "Warning: the installed eyrie.yaml has no `recipients`, so the backup is NOT ENCRYPTED.";
+        (Keys::default(), advice.to_owned())
+    } else {
+        request.keys.choose(given, &installed, &findings.recipients)?
+    };
+
+    draft.milvus.queue_obstacle = draft.milvus.queue_obstacle.take().or_else(|| findings.unreadable_queue.clone());
+    draft.has_backups = findings.has_backups;
+    let (fresh, edits) = draft.write(&keys);
+    let (files, record) = if keeps_files {
+        if !has_same_content(&fresh, &installed) || request.names_image {
+            frontend.note(Note::KeptFiles);
+        }
+        let Record { written, written_service, skips_queue, .. } = std::mem::take(&mut draft.recorded);
+        (installed.clone(), Record { written_service, skips_queue, ..draft.record(written, &installed.config) })
+    } else {
+        if !edits.added.is_empty() {
+            frontend.note(Note::Added(&edits.added));
+        }
+        if !edits.kept.is_empty() {
+            frontend.note(Note::KeptEdits(&edits.kept));
+        }
+        warnings
+            .extend(edits.dropped.iter().map(|key| format!("the previous value of `{}` was replaced", printable(key))));
+        let record = Record::of(&fresh.secrets);
+        (fresh, record)
+    };
+    Ok(Prepared { site, plan, files, record, findings, warnings, key_advice })
+}
+
+/// Refuses what only `--replace` may change, and returns the warnings about Milvus's settings.
+fn compare_installed(request: &InitRequest, draft: &Draft<'_>, is_same_archive: bool) -> Result<Vec<String>> {
+    let Draft { milvus, installed, recorded, .. } = draft;
+    let mut warnings = Vec::new();
+    if !milvus.settings.not_understood.is_empty() {
+        let names = printable(milvus.settings.not_understood.join(", "));
+        warnings.push(format!("Milvus sets {names}, which Eyrie does not take into account (docs/milvus-settings.md)"));
+    }
+    if installed.config.is_empty() || request.replaces {
+        return Ok(warnings);
+    }
+    if !is_same_archive {
+        return Err(archive::another_is_installed(&installed.config));
     }
 
-    /// `assignments` are the values of `--set`.
-    pub(super) fn prepare(&self, assignments: &[String]) -> Result<Prepared> {
-        let overrides = &Overrides::parse(assignments)?;
-        let (site, archive) = self.find(overrides)?;
-        let key_choice = self.keys.to_choice();
-        let given = key_choice.read()?;
-        let described = report::describe(site.milvus());
+    if milvus.overrides == recorded.overrides {
+        let edits = Locations::of(&milvus.settings).find_edits(&installed.config, recorded)?;
+        warnings.extend(edits.iter().map(|edit| {
+            format!("you have set `{}` to {}, but Milvus's settings say {}", edit.key, edit.other, edit.own)
+        }));
+    }
+    Ok(warnings)
+}
 
-        let installed = site.read_files()?;
-        let state = site.state()?;
-        let is_same_archive = archive::is_in(&archive, &installed.config);
-        let mut draft = Draft::new(site.as_ref(), &archive, &installed);
-        let mut warnings = self.compare_installed(&draft, is_same_archive).inspect_err(|_| facts::note(&described))?;
-        let findings =
-            self.complete_and_check(&mut draft, &state, overrides).inspect_err(|_| facts::note(&described))?;
-        if findings.has_other_queue
-            && let Some(kind) = &findings.stored_queue
-        {
-            facts::note(format!(
-                "Note      Milvus's etcd sets mq.type to {}, which overrides Milvus's files",
-                printable(kind)
-            ));
-            return self.prepare(&[assignments, &[format!("mq.type={kind}")]].concat());
+/// A flag with a new value changes an installed agent, also without `--replace`.
+fn complete_and_check(
+    request: &InitRequest,
+    frontend: &dyn Frontend,
+    draft: &mut Draft<'_>,
+    state: &AgentState,
+    overrides: &Overrides,
+) -> Result<Findings> {
+    let login = frontend.read_login(&draft.milvus)?;
+    let mut is_login_given = login.is_some();
+    let access = choose_access(&draft.milvus, draft.installed, login, &request.webhooks)?;
+    let is_unchanged = (&access.login, &access.webhooks) == (&draft.access.login, &draft.access.webhooks)
+        && draft.milvus.overrides == draft.recorded.overrides;
+    draft.access = access;
+    draft.keeps_files = !draft.installed.config.is_empty() && !request.replaces && is_unchanged;
+    draft.follows_stored_queue = !states_queue(overrides);
+    draft.follows_running_names = !overrides.iter().any(|(name, _)| RunningSettings::is_name(name));
+
+    let is_guessed = draft.guess_login();
+    let mut findings = draft.check(frontend, state, !request.webhooks.is_empty())?;
+    if matches!(findings.api, Some(ApiState::Denied(_))) && !is_login_given {
+        match frontend.ask_login() {
+            Some(login) => {
+                draft.access.login = Some(login);
+                draft.keeps_files = false;
+                is_login_given = true;
+                findings = Findings { is_created: findings.is_created, ..draft.check(frontend, state, false)? };
+            }
+            None if is_guessed => draft.access.login = None,
+            None => {}
         }
-        if !findings.other_names.is_empty() {
-            let names = printable(findings.other_names.join(", "));
-            facts::note(format!("Note      the running Milvus reports {names}, which overrides Milvus's files"));
-            return self.prepare(&[assignments, &findings.other_names].concat());
-        }
-        facts::note(described);
-        facts::note(report::describe_findings(&findings));
-
-        let keeps_files = draft.keeps_files;
-        let situation = Situation { state, keeps_files, is_same_archive, is_confirmed: self.continue_archive };
-        let plan = plan::decide(&situation, &findings)?;
-        let is_clear = !installed.config.is_empty() && !self.replace && keys::configured(&installed.config).is_empty();
-        let (keys, key_advice) = if is_clear {
-            let advice = "Warning: the installed eyrie.yaml has no `recipients`, so the backup is NOT ENCRYPTED.";
-            (Keys::default(), advice.to_owned())
-        } else {
-            key_choice.choose(given, &installed, &findings.recipients)?
-        };
-
-        draft.milvus.queue_obstacle = draft.milvus.queue_obstacle.take().or_else(|| findings.unreadable_queue.clone());
-        draft.has_backups = findings.has_backups;
-        let (fresh, edits) = draft.write(&keys);
-        let (files, record) = if keeps_files {
-            if !has_same_content(&fresh, &installed) || self.image.is_some() {
-                facts::note("Kept      the installed configuration and image. To rewrite them, add --replace");
-            }
-            let Record { written, written_service, skips_queue, .. } = std::mem::take(&mut draft.recorded);
-            (installed.clone(), Record { written_service, skips_queue, ..draft.record(written, &installed.config) })
-        } else {
-            if !edits.added.is_empty() {
-                facts::note(format!("Added     {}", printable(edits.added.join(", "))));
-            }
-            if !edits.kept.is_empty() {
-                facts::note(format!("Kept      your changes to {}", printable(edits.kept.join(", "))));
-            }
-            warnings.extend(
-                edits.dropped.iter().map(|key| format!("the previous value of `{}` was replaced", printable(key))),
-            );
-            let record = Record::of(&fresh.secrets);
-            (fresh, record)
-        };
-        Ok(Prepared { site, plan, files, record, findings, warnings, key_advice })
+    }
+    if is_login_given && let Some(ApiState::Denied(why)) = &findings.api {
+        return Err(invalid(format!("Milvus rejects these credentials: {why}"), LOGIN_ADVICE));
     }
 
-    /// Refuses what only `--replace` may change, and returns the warnings about Milvus's settings.
-    fn compare_installed(&self, draft: &Draft<'_>, is_same_archive: bool) -> Result<Vec<String>> {
-        let Draft { milvus, installed, recorded, .. } = draft;
-        let mut warnings = Vec::new();
-        if !milvus.settings.not_understood.is_empty() {
-            let names = printable(milvus.settings.not_understood.join(", "));
-            warnings
-                .push(format!("Milvus sets {names}, which Eyrie does not take into account (docs/milvus-settings.md)"));
-        }
-        if installed.config.is_empty() || self.replace {
-            return Ok(warnings);
-        }
-        if !is_same_archive {
-            return Err(archive::another_is_installed(&installed.config));
-        }
-
-        if milvus.overrides == recorded.overrides {
-            let edits = Locations::of(&milvus.settings).find_edits(&installed.config, recorded)?;
-            warnings.extend(edits.iter().map(|edit| {
-                format!("you have set `{}` to {}, but Milvus's settings say {}", edit.key, edit.other, edit.own)
-            }));
-        }
-        Ok(warnings)
+    if findings.other_names.is_empty() && !findings.has_other_queue {
+        compare_running(&draft.milvus, &findings)?;
     }
-
-    /// A flag with a new value changes an installed agent, also without `--replace`.
-    fn complete_and_check(&self, draft: &mut Draft<'_>, state: &AgentState, overrides: &Overrides) -> Result<Findings> {
-        let login = self.access.read_login(&draft.milvus)?;
-        let mut is_login_given = login.is_some();
-        let access = self.access.choose(&draft.milvus, draft.installed, login)?;
-        let is_unchanged = (&access.login, &access.webhooks) == (&draft.access.login, &draft.access.webhooks)
-            && draft.milvus.overrides == draft.recorded.overrides;
-        draft.access = access;
-        draft.keeps_files = !draft.installed.config.is_empty() && !self.replace && is_unchanged;
-        draft.follows_stored_queue = !states_queue(overrides);
-        draft.follows_running_names = !overrides.iter().any(|(name, _)| RunningSettings::is_name(name));
-
-        let is_guessed = draft.guess_login();
-        let mut findings = draft.check(state, self.access.has_receivers())?;
-        if matches!(findings.api, Some(ApiState::Denied(_))) && !is_login_given {
-            match ask_login(None) {
-                Some(login) => {
-                    (draft.access.login, draft.keeps_files, is_login_given) = (Some(login), false, true);
-                    findings = Findings { is_created: findings.is_created, ..draft.check(state, false)? };
-                }
-                None if is_guessed => draft.access.login = None,
-                None => {}
-            }
-        }
-        if let (Some(ApiState::Denied(why)), true) = (&findings.api, is_login_given) {
-            return Err(invalid(format!("Milvus rejects these credentials: {why}"), LOGIN_ADVICE));
-        }
-
-        if findings.other_names.is_empty() && !findings.has_other_queue {
-            compare_running(&draft.milvus, &findings)?;
-        }
-        Ok(findings)
-    }
+    Ok(findings)
 }
 
 /// Refuses a Milvus that reports other names than the agent would use.

@@ -9,12 +9,29 @@ use eyrie_text::{command, command_name, plural, printable};
 
 use super::access::LOGIN_ADVICE;
 use super::facts;
-use super::prepare::Prepared;
+use super::prepare::{Note, Prepared};
 use super::rehearsal::Rehearsal;
 use super::verify::Outcome;
 use crate::output::line;
 
-pub(super) fn describe(milvus: &Milvus) -> String {
+pub(super) fn describe_note(note: Note<'_>) -> String {
+    let list = |names: &[String]| printable(names.join(", "));
+    match note {
+        Note::Milvus(milvus) => describe_milvus(milvus),
+        Note::Checked(findings) => describe_findings(findings),
+        Note::StoredQueue(kind) => {
+            format!("Note      Milvus's etcd sets mq.type to {}, which overrides Milvus's files", printable(kind))
+        }
+        Note::RunningNames(names) => {
+            format!("Note      the running Milvus reports {}, which overrides Milvus's files", list(names))
+        }
+        Note::KeptFiles => "Kept      the installed configuration and image. To rewrite them, add --replace".to_owned(),
+        Note::Added(keys) => format!("Added     {}", list(keys)),
+        Note::KeptEdits(keys) => format!("Kept      your changes to {}", list(keys)),
+    }
+}
+
+fn describe_milvus(milvus: &Milvus) -> String {
     let settings = &milvus.settings;
     let version = milvus.version.as_ref().map(|version| format!(", release {version}")).unwrap_or_default();
     let embedded = if settings.etcd.embedded_dir.is_some() { " (embedded)" } else { "" };
@@ -43,7 +60,7 @@ pub(super) fn describe(milvus: &Milvus) -> String {
     )
 }
 
-pub(super) fn describe_findings(findings: &Findings) -> String {
+fn describe_findings(findings: &Findings) -> String {
     let state = match (findings.is_created, findings.has_backups) {
         (true, _) => "the bucket was created",
         (false, true) => "it already contains backups",
