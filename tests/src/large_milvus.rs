@@ -11,9 +11,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use anyhow::Result;
 use eyrie_api::pb;
+use eyrie_test_support::milvus_keys::{FLUSHED, SegmentPath, collection, encode_log, encode_logs, name_shard};
 
 use crate::caller::{Caller, put_op};
-use crate::small_milvus::{FLUSHED, Message, collection};
 use crate::store::Store;
 
 /// IDs have as many digits as those of a real Milvus, so the names of the objects sort like their numbers.
@@ -102,36 +102,32 @@ fn put_segments(caller: &Caller, segments: Range<u64>) -> Result<()> {
     caller.txn(pb::TxnRequest { success, ..Default::default() }).map(drop)
 }
 
-/// The IDs of a segment's collection, its partition and itself.
-fn ids_of(segment: u64) -> [u64; 3] {
+/// The IDs of the segment with this number.
+fn path_of(segment: u64) -> SegmentPath {
     let collection = FIRST_ID + 2 * (segment / SEGMENTS_PER_COLLECTION);
-    [collection, collection + 1, FIRST_ID + 1_000_000 + segment]
+    SegmentPath { collection, partition: collection + 1, segment: FIRST_ID + 1_000_000 + segment }
 }
 
 fn keys_of(segment: u64) -> Vec<(String, Vec<u8>)> {
-    let [owner, partition, id] = ids_of(segment);
+    let path = path_of(segment);
     let mut pairs = Vec::new();
     if segment.is_multiple_of(SEGMENTS_PER_COLLECTION) {
-        pairs.push(collection(owner, &format!("birds{}", segment / SEGMENTS_PER_COLLECTION)));
+        pairs.push(collection(path.collection, &format!("birds{}", segment / SEGMENTS_PER_COLLECTION)));
     }
 
-    let info = Message::default().number(1, id).number(2, owner).number(3, partition);
-    let info = info.bytes(4, format!("by-dev-rootcoord-dml_0_{owner}v0")).number(5, 50).number(6, FLUSHED);
-    pairs.push((format!("datacoord-meta/s/{owner}/{partition}/{id}"), info.0));
+    pairs.push((path.info_key(), path.encode_info(&name_shard(path.collection), 50, FLUSHED).0));
     for field in 0..FIELDS {
         let first = FIRST_ID + segment * LOGS_PER_SEGMENT + field * LOGS_PER_FIELD;
-        let add_log = |logs: Message, log| logs.bytes(2, Message::default().number(1, 10).number(6, log).0);
-        let logs = (first..first + LOGS_PER_FIELD).fold(Message::default().number(1, FIRST_FIELD + field), add_log);
-        pairs.push((format!("datacoord-meta/binlog/{owner}/{partition}/{id}/{}", FIRST_FIELD + field), logs.0));
+        let logs = encode_logs(FIRST_FIELD + field, (first..first + LOGS_PER_FIELD).map(encode_log));
+        pairs.push((path.logs_key(FIRST_FIELD + field), logs));
     }
     pairs
 }
 
 fn name_of(number: usize) -> String {
     let number = number as u64;
-    let [owner, partition, segment] = ids_of(number / LOGS_PER_SEGMENT);
     let field = FIRST_FIELD + number % LOGS_PER_SEGMENT / LOGS_PER_FIELD;
-    format!("files/insert_log/{owner}/{partition}/{segment}/{field}/{}", FIRST_ID + number)
+    format!("files/{}", path_of(number / LOGS_PER_SEGMENT).log_name(field, FIRST_ID + number))
 }
 
 fn number_of(name: &str) -> Option<usize> {

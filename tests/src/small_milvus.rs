@@ -8,7 +8,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use prost::encoding::{bytes, uint64};
+pub use eyrie_test_support::milvus_keys::{DROPPED, FLUSHED, GROWING, collection};
+use eyrie_test_support::milvus_keys::{SegmentPath, encode_log, encode_logs, name_shard};
+pub use eyrie_test_support::protobuf::Message;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -18,17 +20,12 @@ use crate::binaries::Program;
 use crate::place::{Place, wait_until};
 use crate::store::{Setup, Store, bounded};
 
-/// State of a segment that still receives rows.
-pub const GROWING: u64 = 2;
-/// State of a finished segment.
-pub const FLUSHED: u64 = 4;
-/// State of a segment whose objects Milvus may delete.
-pub const DROPPED: u64 = 6;
-
 /// The fault that holds a system call until [`Traced::resume`].
 pub const PAUSE: &str = "delay_enter=600s";
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
+/// The only field that has logs.
+const FIELD: u64 = 100;
 
 /// The installation. Its folder has `bucket/`, `archive/` and `eyrie.yaml`.
 pub struct SmallMilvus {
@@ -57,26 +54,6 @@ pub struct Traced {
     command: Child,
     /// The log of `strace`, and the command's output.
     logs: TempDir,
-}
-
-/// A protobuf message, built field by field.
-#[derive(Default)]
-pub struct Message(pub Vec<u8>);
-
-impl Message {
-    /// Adds a number.
-    #[must_use]
-    pub fn number(mut self, field: u32, value: u64) -> Self {
-        uint64::encode(field, &value, &mut self.0);
-        self
-    }
-
-    /// Adds a text or a nested message.
-    #[must_use]
-    pub fn bytes(mut self, field: u32, value: impl Into<Vec<u8>>) -> Self {
-        bytes::encode(field, &value.into(), &mut self.0);
-        self
-    }
 }
 
 impl SmallMilvus {
@@ -187,22 +164,20 @@ impl SmallMilvus {
     }
 
     fn put_segment_with(&self, segment: u64, state: u64, count: u64) -> Result<()> {
-        let info = Message::default().number(1, segment).number(2, 1).number(3, 2);
-        let info = info.bytes(4, "by-dev-rootcoord-dml_0_1v0").number(5, 10).number(6, state);
-        let log = |id| Message::default().number(1, 10).number(6, id).0;
-        let logs = (1000..1000 + count).fold(Message::default().number(1, 100), |logs, id| logs.bytes(2, log(id)));
+        let path = locate_segment(segment);
         self.put(&[
             ("session/version".into(), b"2.6.22".to_vec()),
-            collection(1, "birds"),
-            (format!("datacoord-meta/s/1/2/{segment}"), info.0),
-            (format!("datacoord-meta/binlog/1/2/{segment}/100"), logs.0),
+            collection(path.collection, "birds"),
+            (path.info_key(), path.encode_info(&name_shard(path.collection), 10, state).0),
+            (path.logs_key(FIELD), encode_logs(FIELD, (1000..1000 + count).map(encode_log))),
         ])
     }
 
     /// Deletes the keys of a segment, as Milvus does some time after it has dropped it.
     pub fn collect_segment(&self, segment: u64) -> Result<()> {
-        for key in [format!("s/1/2/{segment}"), format!("binlog/1/2/{segment}/100")] {
-            self.store.etcdctl_ok(&["del", &format!("{}/meta/datacoord-meta/{key}", self.root)])?;
+        let path = locate_segment(segment);
+        for key in [path.info_key(), path.logs_key(FIELD)] {
+            self.store.etcdctl_ok(&["del", &format!("{}/meta/{key}", self.root)])?;
         }
         Ok(())
     }
@@ -301,14 +276,12 @@ impl Drop for Traced {
     }
 }
 
-/// Key and value of a collection, for [`SmallMilvus::put`].
-pub fn collection(id: u64, name: &str) -> (String, Vec<u8>) {
-    let info = Message::default().number(1, id).bytes(2, Message::default().bytes(1, name).0);
-    let info = info.bytes(7, format!("by-dev-rootcoord-dml_0_{id}v0")).number(15, 1);
-    (format!("root-coord/database/collection-info/1/{id}"), info.0)
-}
-
 /// The name of an object that [`SmallMilvus::flush`] writes; `log` is 1000 or 1001.
 pub fn log_name(segment: u64, log: u64) -> String {
-    format!("insert_log/1/2/{segment}/100/{log}")
+    locate_segment(segment).log_name(FIELD, log)
+}
+
+/// All segments belong to one partition of the collection `birds`.
+fn locate_segment(segment: u64) -> SegmentPath {
+    SegmentPath { collection: 1, partition: 2, segment }
 }

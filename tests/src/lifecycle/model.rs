@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::small_milvus::{DROPPED, FLUSHED, GROWING, Message, collection};
+use eyrie_test_support::milvus_keys::{DROPPED, FLUSHED, GROWING, SegmentPath, collection, encode_logs};
+use eyrie_test_support::protobuf::Message;
 
 /// Keys with their values.
 pub(super) type Keys = BTreeMap<String, Vec<u8>>;
@@ -165,23 +166,20 @@ impl State {
 
 impl Segment {
     fn keys(&self, id: u64) -> Vec<(String, Vec<u8>)> {
-        let path = format!("{}/{PARTITION}/{id}", self.collection);
-        let channel = format!("{CHANNEL}_{}v0", self.collection);
-        let info = Message::default().number(1, id).number(2, self.collection).number(3, PARTITION);
-        let info = info.bytes(4, channel).number(5, 10).number(6, self.state);
-        let mut keys = vec![(format!("datacoord-meta/s/{path}"), info.0)];
+        let path = SegmentPath { collection: self.collection, partition: PARTITION, segment: id };
+        let shard = format!("{CHANNEL}_{}v0", self.collection);
+        let mut keys = vec![(path.info_key(), path.encode_info(&shard, 10, self.state).0)];
 
         let folders = [(LogKind::Insert, "binlog"), (LogKind::Statistics, "statslog"), (LogKind::Delta, "deltalog")];
         for (kind, folder) in folders {
             let field = if kind == LogKind::Delta { 0 } else { FIELD };
             let objects: Vec<&Object> = self.objects.iter().filter(|object| object.kind == kind).collect();
-            let logs = objects.iter().fold(Message::default().number(1, field), |logs, object| {
+            let logs = objects.iter().map(|object| {
                 // a size in memory that differs from `log_size` makes that the size of the object
-                let log = Message::default().number(1, 10).number(5, object.len as u64);
-                logs.bytes(2, log.number(6, object.log_id).number(7, 4096).0)
+                Message::default().number(1, 10).number(5, object.len as u64).number(6, object.log_id).number(7, 4096)
             });
             if !objects.is_empty() {
-                keys.push((format!("datacoord-meta/{folder}/{path}/{field}"), logs.0));
+                keys.push((format!("datacoord-meta/{folder}/{path}/{field}"), encode_logs(field, logs)));
             }
         }
         keys

@@ -11,14 +11,15 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, bail, ensure};
+use eyrie_test_support::milvus_keys::{FLUSHED, SegmentPath, encode_logs};
 use eyrie_test_support::ports::free_address;
 use eyrie_test_support::process::Process;
+use eyrie_test_support::protobuf::Message;
 use serde_json::Value;
 
 use super::milvus::Milvus;
 use super::report::median;
 use super::sides::Side;
-use super::take::message;
 use super::verdict::{self, Limit, Verdict};
 use super::{load, wire};
 use crate::peers::Peers;
@@ -158,20 +159,21 @@ fn parse(args: &[String]) -> Result<Option<Bench>> {
 /// Adds a flushed segment whose logs are links to one file of random bytes, and returns their names.
 fn add_segment(dir: &Path, etcd: SocketAddr, bulk: &str, segment: u64) -> Result<Vec<String>> {
     let [collection, partition, channel] = bulk.split_whitespace().collect::<Vec<_>>()[..] else { bail!("{bulk}") };
-    let place = format!("{collection}/{partition}/{segment}");
-    fs::create_dir_all(dir.join(format!("objects/insert_log/{place}/101")))?;
-    let (mut logs, mut names) = (message(&[(1, 101)], &[]), Vec::new());
+    let path = SegmentPath { collection: collection.parse()?, partition: partition.parse()?, segment };
+    fs::create_dir_all(dir.join("objects").join(path.logs_folder(101)))?;
+    let mut logs = Vec::new();
+    let mut names = Vec::new();
     for log in (0..OBJECTS).map(|log| segment * 1000 + log) {
-        wire::field_bytes(&mut logs, 2, &message(&[(1, 1000), (5, OBJECT_LEN), (6, log)], &[]));
-        let name = format!("insert_log/{place}/101/{log}");
+        logs.push(Message::default().number(1, 1000).number(5, OBJECT_LEN).number(6, log));
+        let name = path.log_name(101, log);
         fs::hard_link(dir.join("random"), dir.join("objects").join(&name))?;
         names.push(name);
     }
-    let numbers = [(1, segment), (2, collection.parse()?), (3, partition.parse()?), (5, 1000 * OBJECTS), (6, 4)];
-    let info = message(&numbers, &[(4, channel.as_bytes())]);
-    for (key, value) in [(format!("binlog/{place}/101"), logs), (format!("s/{place}"), info)] {
+
+    let info = path.encode_info(channel, 1000 * OBJECTS, FLUSHED);
+    for (key, value) in [(path.logs_key(101), encode_logs(101, logs)), (path.info_key(), info.0)] {
         let mut put = Vec::new();
-        wire::put(&mut put, format!("bench/meta/datacoord-meta/{key}").as_bytes(), &value);
+        wire::put(&mut put, format!("bench/meta/{key}").as_bytes(), &value);
         load::ask(etcd, wire::PUT, &put, Duration::from_secs(30))?;
     }
     Ok(names)

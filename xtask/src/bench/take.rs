@@ -9,12 +9,13 @@ use std::process::Command;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail};
+use eyrie_test_support::milvus_keys::{FLUSHED, SegmentPath, collection_key, default_partition, encode_logs};
+use eyrie_test_support::protobuf::Message;
 
-use super::load;
 use super::report::median;
 use super::sides::Side;
 use super::usage::{self, Usage};
-use super::wire::{self, field_bytes, field_number};
+use super::{load, wire};
 use crate::peers::Peers;
 use crate::shell;
 
@@ -117,46 +118,50 @@ impl Installation {
     /// Writes the common Milvus metadata and one collection.
     fn begin(&self) -> Result<()> {
         self.put("kv/gid/timestamp", &now_ns().to_be_bytes())?;
-        self.put("meta/session/id", b"7")?;
-        self.put("meta/root-coord/database/db-info/1", &message(&[(3, 1)], &[(2, b"default")]))?;
-        let collection = message(
-            &[(1, COLLECTION), (3, now()), (10, 1), (15, 1)],
-            &[(2, &message(&[], &[(1, b"birds")])), (7, CHANNEL.as_bytes()), (8, b"by-dev-rootcoord-dml_0")],
-        );
-        self.put(&format!("meta/root-coord/database/collection-info/1/{COLLECTION}"), &collection)?;
-        let partition = message(&[(1, PARTITION), (3, now()), (4, COLLECTION)], &[(2, b"_default")]);
-        self.put(&format!("meta/root-coord/partitions/{COLLECTION}/{PARTITION}"), &partition)?;
+        self.put_meta("session/id", "7")?;
+        self.put_meta("root-coord/database/db-info/1", Message::default().bytes(2, "default").number(3, 1))?;
+
+        let info = Message::default().number(1, COLLECTION).bytes(2, Message::default().bytes(1, "birds"));
+        let info = info.number(3, now()).bytes(7, CHANNEL).bytes(8, "by-dev-rootcoord-dml_0");
+        self.put_meta(&collection_key(COLLECTION), info.number(10, 1).number(15, 1))?;
+        let (key, info) = default_partition(COLLECTION, PARTITION, now());
+        self.put_meta(&key, info)?;
         for field in FIELDS {
-            let value =
-                message(&[(1, field), (3, u64::from(field == 100)), (5, 5)], &[(2, format!("f{field}").as_bytes())]);
-            self.put(&format!("meta/root-coord/fields/{COLLECTION}/{field}"), &value)?;
+            let schema = Message::default().number(1, field).bytes(2, format!("f{field}"));
+            let schema = schema.number(3, u64::from(field == 100)).number(5, 5);
+            self.put_meta(&format!("root-coord/fields/{COLLECTION}/{field}"), schema)?;
         }
-        self.put(&format!("meta/datacoord-meta/channel-cp/{CHANNEL}"), &position())?;
-        self.put(&format!("meta/datacoord-meta/channel-removal/{CHANNEL}"), b"non-removed")
+
+        self.put_meta(&format!("datacoord-meta/channel-cp/{CHANNEL}"), position())?;
+        self.put_meta(&format!("datacoord-meta/channel-removal/{CHANNEL}"), "non-removed")
     }
 
     /// Adds segments with their logs.
     fn fill(&self, segments: std::ops::Range<u64>) -> Result<()> {
         for segment in segments.map(|number| 10_000 + number) {
-            let place = format!("{COLLECTION}/{PARTITION}/{segment}");
+            let path = SegmentPath { collection: COLLECTION, partition: PARTITION, segment };
             for field in FIELDS {
-                let folder = self.folder.join(format!("insert_log/{place}/{field}"));
+                let folder = self.folder.join(path.logs_folder(field));
                 fs::create_dir_all(&folder)?;
-                let mut value = message(&[(1, field)], &[]);
+                let mut logs = Vec::new();
                 for number in 0..LOGS {
                     let log = (segment * 1_000 + field) * 1_000 + number;
-                    field_bytes(&mut value, 2, &message(&[(1, 10), (2, now()), (3, now()), (5, 300), (6, log)], &[]));
+                    let entry = Message::default().number(1, 10).number(2, now()).number(3, now());
+                    logs.push(entry.number(5, OBJECT_BYTES as u64).number(6, log));
                     let mut content = log.to_le_bytes().repeat(OBJECT_BYTES / 8 + 1);
                     content.truncate(OBJECT_BYTES);
                     fs::write(folder.join(log.to_string()), content)?;
                 }
-                self.put(&format!("meta/datacoord-meta/binlog/{place}/{field}"), &value)?;
+                self.put_meta(&path.logs_key(field), encode_logs(field, logs))?;
             }
-            let numbers = [(1, segment), (2, COLLECTION), (3, PARTITION), (5, 10 * LOGS), (6, 4)];
-            let value = message(&numbers, &[(4, CHANNEL.as_bytes()), (9, &position()), (10, &position())]);
-            self.put(&format!("meta/datacoord-meta/s/{place}"), &value)?;
+            let info = path.encode_info(CHANNEL, 10 * LOGS, FLUSHED).bytes(9, position()).bytes(10, position());
+            self.put_meta(&path.info_key(), info)?;
         }
         Ok(())
+    }
+
+    fn put_meta(&self, key: &str, value: impl Into<Vec<u8>>) -> Result<()> {
+        self.put(&format!("meta/{key}"), &value.into())
     }
 
     fn put(&self, key: &str, value: &[u8]) -> Result<()> {
@@ -184,17 +189,9 @@ impl Installation {
     }
 }
 
-/// Encodes a protobuf message from integer and bytes fields.
-pub(super) fn message(numbers: &[(u8, u64)], texts: &[(u8, &[u8])]) -> Vec<u8> {
-    let mut message = Vec::new();
-    numbers.iter().for_each(|(number, value)| field_number(&mut message, *number, *value));
-    texts.iter().for_each(|(number, value)| field_bytes(&mut message, *number, value));
-    message
-}
-
 /// Encodes a message queue position.
-fn position() -> Vec<u8> {
-    message(&[(4, now())], &[(1, CHANNEL.as_bytes()), (2, &[8, 0, 16, 0])])
+fn position() -> Message {
+    Message::default().bytes(1, CHANNEL).bytes(2, [8, 0, 16, 0]).number(4, now())
 }
 
 fn now_ns() -> u64 {

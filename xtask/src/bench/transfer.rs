@@ -14,13 +14,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use eyrie_test_support::distance::Relay;
+use eyrie_test_support::milvus_keys::{FLUSHED, SegmentPath, collection_key, encode_log, encode_logs, name_shard};
 use eyrie_test_support::object_servers::list_minio_variables;
 use eyrie_test_support::ports::free_address;
 use eyrie_test_support::process::Process;
+use eyrie_test_support::protobuf::Message;
 
 use super::report::median;
 use super::sides::end_with_us;
-use super::take::message;
 use super::usage::{self, Usage};
 use super::verdict::{self, Limit, Verdict};
 use super::{load, wire};
@@ -208,21 +209,20 @@ impl Bench {
             load::ask(store, wire::PUT, &request, Duration::from_secs(30)).map(drop)
         };
         retry(|| put("session/version", b"2.6.22"))?;
-        let schema = message(&[], &[(1, b"birds")]);
-        put("root-coord/database/collection-info/1/1", &message(&[(1, 1), (15, 1)], &[(2, &schema)]))?;
+        let schema = Message::default().bytes(1, "birds");
+        put(&collection_key(1), &Message::default().number(1, 1).bytes(2, schema).number(15, 1).0)?;
 
         let random = fs::File::open("/dev/urandom")?;
         for segment in 1..=count.div_ceil(LOGS_PER_SEGMENT) {
-            let folder = self.dir.join(format!("source-{bytes}/files/insert_log/1/2/{segment}/100"));
+            let path = SegmentPath { collection: 1, partition: 2, segment };
+            let folder = self.dir.join(format!("source-{bytes}/files/{}", path.logs_folder(100)));
             fs::create_dir_all(&folder)?;
-            let mut logs = message(&[(1, 100)], &[]);
-            for log in (segment - 1) * LOGS_PER_SEGMENT + 1..=count.min(segment * LOGS_PER_SEGMENT) {
+            let logs = (segment - 1) * LOGS_PER_SEGMENT + 1..=count.min(segment * LOGS_PER_SEGMENT);
+            for log in logs.clone() {
                 std::io::copy(&mut (&random).take(bytes), &mut fs::File::create(folder.join(log.to_string()))?)?;
-                wire::field_bytes(&mut logs, 2, &message(&[(1, 10), (6, log)], &[]));
             }
-            put(&format!("datacoord-meta/binlog/1/2/{segment}/100"), &logs)?;
-            let numbers = [(1, segment), (2, 1), (3, 2), (5, 10), (6, 4)];
-            put(&format!("datacoord-meta/s/1/2/{segment}"), &message(&numbers, &[(4, b"by-dev-rootcoord-dml_0_1v0")]))?;
+            put(&path.logs_key(100), &encode_logs(100, logs.map(encode_log)))?;
+            put(&path.info_key(), &path.encode_info(&name_shard(1), 10, FLUSHED).0)?;
         }
         self.run("rclone", &format!("copy --transfers 16 source-{bytes} minio:bench/source-{bytes}"))?;
         Ok((server, Objects { count, bytes, store }))

@@ -137,13 +137,13 @@ fn varint(bytes: &mut &[u8]) -> Option<u64> {
     None
 }
 
-pub(super) fn field_bytes(message: &mut Vec<u8>, number: u8, bytes: &[u8]) {
+fn field_bytes(message: &mut Vec<u8>, number: u8, bytes: &[u8]) {
     message.push(number << 3 | 2);
     put_varint(message, bytes.len() as u64);
     message.extend_from_slice(bytes);
 }
 
-pub(super) fn field_number(message: &mut Vec<u8>, number: u8, value: u64) {
+fn field_number(message: &mut Vec<u8>, number: u8, value: u64) {
     message.push(number << 3);
     put_varint(message, value);
 }

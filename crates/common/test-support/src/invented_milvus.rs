@@ -11,9 +11,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use prost::encoding::{bytes, uint64};
 
+use crate::milvus_keys::{FLUSHED, SegmentPath, collection_key, default_partition, encode_log, encode_logs};
 use crate::object_servers::{self, ObjectServer};
+use crate::protobuf::Message;
 
 /// The name of its bucket.
 pub const BUCKET: &str = "a-bucket";
@@ -45,10 +46,6 @@ pub struct InventedMilvus {
     files: Vec<(String, Vec<u8>)>,
     began_ms: u64,
 }
-
-/// A protobuf message, built field by field.
-#[derive(Default)]
-struct Message(Vec<u8>);
 
 impl InventedMilvus {
     /// At least [`CHANNELS`] collections. The first `flushed` of them have a segment with one small object.
@@ -140,23 +137,20 @@ impl InventedMilvus {
 
         let info = Message::default().number(1, id).bytes(2, Message::default().bytes(1, format!("c{id}")));
         let info = info.number(3, created).bytes(7, shard.as_str()).bytes(8, physical).number(10, 1).number(15, 1);
-        self.put_meta(&format!("root-coord/database/collection-info/1/{id}"), info);
-        let info = Message::default().number(1, partition).bytes(2, "_default").number(3, created).number(4, id);
-        self.put_meta(&format!("root-coord/partitions/{id}/{partition}"), info);
+        self.put_meta(&collection_key(id), info);
+        let (key, info) = default_partition(id, partition, created);
+        self.put_meta(&key, info);
         self.put_meta(&format!("datacoord-meta/channel-cp/{shard}"), position.clone());
         if !is_flushed {
             return;
         }
 
-        let segment = partition + 2;
+        let path = SegmentPath { collection: id, partition, segment: partition + 2 };
         let log = partition + 3;
-        let place = format!("{id}/{partition}/{segment}");
-        let info = Message::default().number(1, segment).number(2, id).number(3, partition).bytes(4, shard);
-        let info = info.number(5, 10).number(6, 4).bytes(9, position.clone()).bytes(10, position).number(20, 2);
-        self.put_meta(&format!("datacoord-meta/s/{place}"), info);
-        let logs = Message::default().number(1, 0).bytes(2, Message::default().number(1, 10).number(6, log));
-        self.put_meta(&format!("datacoord-meta/binlog/{place}/0"), logs);
-        self.files.push((format!("files/insert_log/{place}/0/{log}"), format!("{log:0ROWS_LEN$}").into_bytes()));
+        let info = path.encode_info(&shard, 10, FLUSHED).bytes(9, position.clone()).bytes(10, position).number(20, 2);
+        self.put_meta(&path.info_key(), info);
+        self.put_meta(&path.logs_key(0), encode_logs(0, [encode_log(log)]));
+        self.files.push((format!("files/{}", path.log_name(0, log)), format!("{log:0ROWS_LEN$}").into_bytes()));
     }
 
     /// Milvus's timestamp so many milliseconds after its beginning.
@@ -200,25 +194,6 @@ pub fn open_rebuilt_logs(present: &Path, added: &Path) -> Result<()> {
         write_file(&added.join(name), &encode_block(block + 1, last + 1, &tick))?;
     }
     Ok(())
-}
-
-impl Message {
-    fn number(mut self, field: u32, value: u64) -> Self {
-        uint64::encode(field, &value, &mut self.0);
-        self
-    }
-
-    fn bytes(mut self, field: u32, value: impl Into<Vec<u8>>) -> Self {
-        let value: Vec<u8> = value.into();
-        bytes::encode(field, &value, &mut self.0);
-        self
-    }
-}
-
-impl From<Message> for Vec<u8> {
-    fn from(message: Message) -> Self {
-        message.0
-    }
 }
 
 fn name_channel(number: u64) -> String {
