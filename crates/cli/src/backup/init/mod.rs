@@ -6,7 +6,6 @@ mod access;
 mod facts;
 mod inside;
 mod key_flags;
-mod prepare;
 mod rehearsal;
 mod report;
 mod verify;
@@ -15,7 +14,9 @@ mod workers;
 use std::path::{Path, PathBuf};
 
 pub(super) use eyrie_agent::init::keys::KEY_FILE;
-use eyrie_agent::init::{Checks, Findings, archive, invalid};
+use eyrie_agent::init::{
+    Checks, Findings, Frontend, InitRequest, Note, Prepared, archive, draft_files, invalid, prepare,
+};
 use eyrie_deployment::compose::Compose;
 use eyrie_deployment::init::config::Archive;
 use eyrie_deployment::init::{AgentFiles, Choices, ComposeSite, HostSite, KubernetesSite, Milvus, Record, Site};
@@ -29,7 +30,6 @@ use self::access::AccessFlags;
 pub(super) use self::access::ask_hidden;
 use self::inside::Step;
 use self::key_flags::KeyFlags;
-use self::prepare::{Frontend, InitRequest, Note, Prepared, draft_files, prepare};
 use self::verify::Start;
 use super::{DONE, Exit, FAILED, failed, refused};
 use crate::output::{file_content, line};

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use eyrie_agent::init::Prepared;
 use eyrie_deployment::compose::ComposeSite;
 use eyrie_deployment::init::config::IDENTITY;
 use eyrie_deployment::kubernetes::{Kubectl, KubernetesSite};
@@ -11,7 +12,6 @@ use eyrie_deployment::settings::Secret;
 use eyrie_deployment::{Error, ErrorKind, Result};
 use eyrie_text::command_name;
 
-use super::prepare::Prepared;
 use super::{Init, facts, find_project, inside};
 
 /// The limit of each wait of the worker.

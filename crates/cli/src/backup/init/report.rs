@@ -1,15 +1,13 @@
 //! What `init` tells the user.
 
-use eyrie_agent::init::Findings;
+use eyrie_agent::init::{Findings, LOGIN_ADVICE, Note, Prepared};
 use eyrie_deployment::init::config::{IDENTITY, first_policy};
 use eyrie_deployment::init::{Milvus, parse_config};
 use eyrie_deployment::settings::{Queue, Storage};
 use eyrie_restore::live::ApiState;
 use eyrie_text::{command, command_name, plural, printable};
 
-use super::access::LOGIN_ADVICE;
 use super::facts;
-use super::prepare::{Note, Prepared};
 use super::rehearsal::Rehearsal;
 use super::verify::Outcome;
 use crate::output::line;

@@ -1,8 +1,5 @@
 //! Decides which files the agent gets, and tests them before anything is installed.
 
-use eyrie_agent::init::keys::{self, KeyChoice};
-use eyrie_agent::init::plan::{self, Plan, Situation};
-use eyrie_agent::init::{Checks, Findings, archive, invalid};
 use eyrie_deployment::Result;
 use eyrie_deployment::init::config::{Access, Archive, Keys, agent_files};
 use eyrie_deployment::init::{
@@ -13,24 +10,27 @@ use eyrie_restore::live::ApiState;
 use eyrie_text::printable;
 
 use super::access::{LOGIN_ADVICE, choose_access, first_login};
+use super::keys::{self, KeyChoice};
+use super::plan::{self, Plan, Situation};
+use super::{Checks, Findings, archive, invalid};
 
 /// What the user asks of `init`, apart from the Milvus and the archive.
-pub(super) struct InitRequest {
+pub struct InitRequest {
     /// Settings of Milvus that the user states, as `NAME=VALUE`; `NAME` alone removes one.
-    pub(super) assignments: Vec<String>,
-    pub(super) keys: KeyChoice,
+    pub assignments: Vec<String>,
+    pub keys: KeyChoice,
     /// The URLs that get the agent's notifications. If there are none, the installed ones stay.
-    pub(super) webhooks: Vec<String>,
+    pub webhooks: Vec<String>,
     /// Whether an installed configuration is rewritten.
-    pub(super) replaces: bool,
+    pub replaces: bool,
     /// Whether the user has named a container image.
-    pub(super) names_image: bool,
+    pub names_image: bool,
     /// The user says that the backups in the archive belong to this Milvus.
-    pub(super) continues_archive: bool,
+    pub continues_archive: bool,
 }
 
 /// What the preparation needs from the program that calls it.
-pub(super) trait Frontend {
+pub trait Frontend {
     /// Finds the Milvus and the archive that the user has named.
     fn find(&self, overrides: &Overrides) -> Result<(Box<dyn Site>, Archive)>;
 
@@ -49,7 +49,7 @@ pub(super) trait Frontend {
 
 /// A fact for the report of `init`.
 #[derive(Clone, Copy)]
-pub(super) enum Note<'a> {
+pub enum Note<'a> {
     /// The Milvus that was found.
     Milvus(&'a Milvus),
     /// The result of the checks.
@@ -67,17 +67,17 @@ pub(super) enum Note<'a> {
 }
 
 /// What is known before anything is installed.
-pub(super) struct Prepared {
-    pub(super) site: Box<dyn Site>,
-    pub(super) plan: Plan,
+pub struct Prepared {
+    pub site: Box<dyn Site>,
+    pub plan: Plan,
     /// The files to install, or those that stay.
-    pub(super) files: AgentFiles,
+    pub files: AgentFiles,
     /// The record to store once the backup has been tested.
-    pub(super) record: Record,
-    pub(super) findings: Findings,
-    pub(super) warnings: Vec<String>,
+    pub record: Record,
+    pub findings: Findings,
+    pub warnings: Vec<String>,
     /// Where the private key is, for the user.
-    pub(super) key_advice: String,
+    pub key_advice: String,
 }
 
 /// What the agent's files depend on, apart from its keys.
@@ -169,7 +169,7 @@ impl<'a> Draft<'a> {
 ///
 /// # Errors
 /// The installed files cannot be read, or the keys, the login or a webhook are not valid.
-pub(super) fn draft_files(
+pub fn draft_files(
     request: &InitRequest,
     frontend: &dyn Frontend,
     site: &dyn Site,
@@ -187,7 +187,7 @@ pub(super) fn draft_files(
 ///
 /// # Errors
 /// A check has failed, or the request contradicts the installed agent or the archive.
-pub(super) fn prepare(request: &InitRequest, frontend: &dyn Frontend) -> Result<Prepared> {
+pub fn prepare(request: &InitRequest, frontend: &dyn Frontend) -> Result<Prepared> {
     prepare_with(request, frontend, &request.assignments)
 }
 
