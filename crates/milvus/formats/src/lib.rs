@@ -14,7 +14,7 @@
 //! ```
 //!
 //! `logical` implements the format of milvus-backup, `binlog` the format of log files, `wal` the messages of the queue,
-//! `undo` the decisions and requests that take back a period of writes.
+//! `undo` the decisions and requests that take back a period of writes. `delete_rule` says which rows a delete removes.
 //!
 //! This crate is pure: it does no I/O, reads no clock and never deletes anything.
 //!
@@ -44,7 +44,8 @@ pub mod restore_names;
 pub use data::documents::SnapshotPart;
 pub use data::object::{ObjectClass, ObjectName, ObjectRoot};
 pub use data::{
-    binlog, comparison, file_ends, local_storage, logical, long_texts, object, row_bounds, salvage, undo, wal,
+    binlog, comparison, delete_rule, file_ends, local_storage, logical, long_texts, object, row_bounds, salvage, undo,
+    wal,
 };
 pub use error::{Error, ErrorKind};
 pub use metadata::catalog::Catalog;

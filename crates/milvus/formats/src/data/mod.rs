@@ -2,6 +2,7 @@
 
 pub mod binlog;
 pub mod comparison;
+pub mod delete_rule;
 pub(crate) mod documents;
 pub mod file_ends;
 pub mod local_storage;

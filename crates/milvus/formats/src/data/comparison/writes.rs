@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::data::delete_rule::{message_reaches, removes_row};
 use crate::data::salvage::PrimaryKey;
 use crate::ids::{HybridTs, PartitionId};
 
@@ -120,9 +121,8 @@ impl ArchivedWrites {
         let deletes = rows.first().map_or(&[][..], |row| select_key(&self.deletes, row.key_hash));
         let mut visible = VisibleRows::default();
         for row in rows.iter().filter(|row| row.time <= period.to) {
-            // The delete of an upsert has the time of its row, and leaves that.
-            let later = &deletes[deletes.partition_point(|delete| delete.time <= row.time)..];
-            let delete = later.iter().find(|delete| delete.partition.0 <= 0 || delete.partition == row.partition);
+            let later = &deletes[deletes.partition_point(|delete| !removes_row(delete.time, row.time))..];
+            let delete = later.iter().find(|delete| message_reaches(delete.partition, row.partition));
             let is_deleted_by = |time| delete.is_some_and(|delete| delete.time <= time);
 
             let expires_ms = self.expiry.map_or(u64::MAX, |expiry| row.time.unix_ms().saturating_add(expiry.ttl_ms));

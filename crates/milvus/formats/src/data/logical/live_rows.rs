@@ -1,8 +1,7 @@
 //! Determines which rows of a segment are still live after its deletes.
 //!
-//! A delete applies to rows with the same primary key and an older timestamp. A row with the same timestamp stays live,
-//! because an upsert writes a delete and a row at the same time. Filtering by primary key alone would lose rows that
-//! were written again after a delete.
+//! [`removes_row`] decides for each row. Filtering by primary key alone would lose rows that were written again after a
+//! delete.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -10,8 +9,10 @@ use std::ops::RangeInclusive;
 use super::meta::{CollectionBackup, SegmentBackup};
 use crate::Error;
 use crate::data::binlog::{self, Descriptor, EventKind, Physical, Values};
+use crate::data::delete_rule::removes_row;
 use crate::data::salvage::{PrimaryKey, Rows, format_delete, read_deletes};
 use crate::data::wal::columns::STRING;
+use crate::ids::HybridTs;
 use crate::limits::{COMPARED_KEYS_MAX, DELETES_PER_LOG};
 
 /// The latest delete of each primary key in some delta logs.
@@ -191,7 +192,9 @@ impl LiveRows {
             let written_at = at.cast_unsigned();
             match deletes.iter().filter_map(|deletes| deletes.newest.get(&key)).max() {
                 _ if written_at < self.expired_before || until.is_some_and(|until| written_at > until) => {}
-                Some(deleted_at) if *deleted_at > written_at => self.applied.add(key, *deleted_at),
+                Some(deleted_at) if removes_row(HybridTs(*deleted_at), HybridTs(written_at)) => {
+                    self.applied.add(key, *deleted_at)
+                }
                 deleted_at => {
                     visit_live(&key);
                     self.rows.add(position);

@@ -7,6 +7,8 @@
 use std::collections::BTreeMap;
 
 use super::{KeyChecksum, PrimaryKey, SegmentOrder};
+use crate::data::delete_rule::removes_row;
+use crate::ids::HybridTs;
 use crate::limits::HOLDERS_MAX;
 use crate::{Error, ErrorKind};
 
@@ -167,8 +169,8 @@ impl KeyScan {
         self.rows.chunk_by(|a, b| (&a.key, a.at) == (&b.key, b.at)).map(move |rows| {
             let row = &rows[0];
             while deletes.next_if(|(key, _)| *key < row.key).is_some() {}
-            // An upsert writes a delete and a row with the same timestamp; the row stays live.
-            let deleted = deletes.peek().is_some_and(|(key, at)| *key == row.key && *at > row.at);
+            let deleted =
+                deletes.peek().is_some_and(|(key, at)| *key == row.key && removes_row(HybridTs(*at), HybridTs(row.at)));
             (!deleted, rows)
         })
     }

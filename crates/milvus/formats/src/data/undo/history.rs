@@ -10,6 +10,7 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use super::change_list::ChangeList;
+use crate::data::delete_rule::{message_reaches, removes_row};
 use crate::ids::{HybridTs, PartitionId};
 
 /// The partition of a delete or a request that names none.
@@ -140,11 +141,11 @@ impl Rules {
 
 impl Change {
     fn removes(&self, row: &Change) -> bool {
-        self.row.is_none() && self.time > row.time && self.reaches(row)
+        self.row.is_none() && removes_row(self.time, row.time) && self.reaches(row)
     }
 
     fn reaches(&self, row: &Change) -> bool {
-        self.partition.0 <= 0 || self.partition == row.partition
+        message_reaches(self.partition, row.partition)
     }
 }
 

@@ -12,6 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{LogPositions, Replay, Shard};
+use crate::data::delete_rule::message_reaches;
 use crate::ids::{CollectionId, HybridTs, PartitionId, SegmentPath};
 use crate::metadata::roots::Roots;
 use crate::metadata::value::SegmentLevel;
@@ -167,8 +168,7 @@ impl ShardDeletes {
         }
 
         let is_ahead = |(path, newest): &&(SegmentPath, HybridTs)| {
-            let applies = |partition: PartitionId| partition.0 <= 0 || partition == path.partition;
-            pending.iter().any(|(partition, oldest)| applies(*partition) && oldest <= newest)
+            pending.iter().any(|(partition, oldest)| message_reaches(*partition, path.partition) && oldest <= newest)
         };
         self.compacted.iter().find(is_ahead).map(|(path, _)| path.collection)
     }

@@ -6,7 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_milvus_formats::logical::meta::{ALL_PARTITIONS, SegmentBackup};
+use eyrie_milvus_formats::delete_rule::segment_reaches;
+use eyrie_milvus_formats::ids::PartitionId;
+use eyrie_milvus_formats::logical::meta::SegmentBackup;
 use eyrie_milvus_formats::logical::{Deletes, layout};
 
 use super::Run;
@@ -63,5 +65,5 @@ pub(super) fn l0_segments_of<'i>(item: &'i Item, segment: &SegmentBackup) -> imp
 /// Whether deletes of this partition and channel may apply to a segment. Old backups do not name channels.
 fn reaches(partition: i64, channel: &str, segment: &SegmentBackup) -> bool {
     let shares_channel = channel.is_empty() || segment.v_channel.is_empty() || channel == segment.v_channel;
-    shares_channel && [ALL_PARTITIONS, segment.partition_id].contains(&partition)
+    shares_channel && segment_reaches(PartitionId(partition), PartitionId(segment.partition_id))
 }

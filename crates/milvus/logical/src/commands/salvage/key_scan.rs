@@ -4,7 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use eyrie_milvus_formats::binlog::{Parquet, Values};
-use eyrie_milvus_formats::ids::SegmentPath;
+use eyrie_milvus_formats::delete_rule::segment_reaches;
+use eyrie_milvus_formats::ids::{PartitionId, SegmentPath};
 use eyrie_milvus_formats::salvage::schema::{ObservedSchema, ROW_ID_FIELD, TIME_FIELD};
 use eyrie_milvus_formats::salvage::{
     KeyChecksum, KeyPartition, KeyScan, PrimaryKey, Rows, SegmentCounts, SegmentOrder, read_deletes,
@@ -16,7 +17,7 @@ use futures::{StreamExt, TryStreamExt};
 use super::column_group::{BatchReader, GroupFile, read_values};
 use super::source::{Source, delta_key, insert_folder};
 use super::unread::{Read, Unread, ignore_damage, read_log, read_range};
-use super::{ALL_PARTITIONS, Counted, FoundCollection, FoundSegment, Verdict};
+use super::{Counted, FoundCollection, FoundSegment, Verdict};
 use crate::limits::{LOG_HEAD_LEN, SALVAGE_SEGMENTS_READ};
 use crate::{Error, ErrorKind, Result};
 
@@ -146,10 +147,7 @@ fn rows_of(found: &FoundCollection, partition: i64) -> impl Iterator<Item = &Fou
 
 /// The segments whose deletes apply to a partition: its own, and those for all partitions.
 fn deletes_of(found: &FoundCollection, partition: i64) -> impl Iterator<Item = &FoundSegment> {
-    found
-        .segments
-        .iter()
-        .filter(move |segment| matches!(segment.path.partition.0, id if id == partition || id == ALL_PARTITIONS))
+    found.segments.iter().filter(move |segment| segment_reaches(segment.path.partition, PartitionId(partition)))
 }
 
 /// The number of passes for a partition that keeps each within the memory limit.
