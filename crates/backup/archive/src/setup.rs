@@ -169,7 +169,7 @@ impl Archive {
     /// The settings that were in force in a timeline at a time; `None` if the archive has none.
     ///
     /// # Errors
-    /// They cannot be decrypted, or are damaged.
+    /// They cannot be decrypted, or are damaged. If no given key opens them, the bucket may fail to deliver the key rings.
     pub async fn read_setup(
         &self,
         catalog: &Catalog,
@@ -187,6 +187,15 @@ impl Archive {
         let text = content::joined(open(content, encoding, &self.identities, SETUP_LEN_MAX).await?).await?;
         let setup = if Sha256::of(&text) == stored.sha256 { serde_json::from_slice(&text).ok() } else { None };
         setup.map(Some).ok_or_else(|| Error::new(ErrorKind::Damaged, "the settings in the archive are damaged"))
+    }
+
+    /// The backup's configuration at the time of the newest full snapshot; `None` if the archive has none.
+    ///
+    /// # Errors
+    /// As [`Archive::read_setup`] and [`Setup::config`].
+    pub async fn read_newest_config(&self, catalog: &Catalog) -> Result<Option<Config>> {
+        let setup = self.read_setup(catalog, catalog.current().id, UnixMillis(i64::MAX)).await?;
+        setup.map(|setup| setup.config()).transpose()
     }
 }
 

@@ -4,13 +4,23 @@
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::config::{Config, MilvusSection};
 use eyrie_archive::setup::normalize_endpoint;
-use eyrie_archive::{Archive, Result};
-use eyrie_catalog::UnixMillis;
+use eyrie_archive::{Archive, Error, ErrorKind, Result};
+use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::BucketUrl;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_restore::whole::{Clearance, Invocation, ObjectMode, OldQueueUse, QueueTarget, Request};
 
 use super::signs_of_life::{check_store_is_reached_or_lost, unless_plan_explains};
+
+/// Whose bucket the target of a restore is.
+enum TargetBucket {
+    /// The archived Milvus has its objects there. `endpoints` are those of its store.
+    OfMilvus { endpoints: Vec<String> },
+    /// The archive does not name it as Milvus's bucket.
+    Other,
+    /// The archived settings cannot be read.
+    Unknown(Error),
+}
 
 /// Checks the targets that a user has named. A dry run gets warnings instead of most errors.
 ///
@@ -29,7 +39,11 @@ pub async fn check_target(
         Some(section) => is_in_place(section, request),
         None if request.metadata.is_none() && !may_replace_objects(request) => false,
         None => {
-            let Some(endpoints) = find_store_of_bucket(archive, request).await? else { return Ok(Clearance::Checked) };
+            let endpoints = match identify_bucket(archive, request).await? {
+                TargetBucket::OfMilvus { endpoints } => endpoints,
+                TargetBucket::Other => return Ok(Clearance::Checked),
+                TargetBucket::Unknown(cause) => return Ok(Clearance::SettingsUnread(cause)),
+            };
             if config.source.endpoints.is_empty() {
                 config.source.endpoints = endpoints;
             }
@@ -76,19 +90,26 @@ fn is_own_bucket(section: &MilvusSection, request: &Request) -> bool {
         && to.at.as_ref().is_none_or(|at| at.prefix() == section.objects_at().prefix())
 }
 
-/// For a restore without a configuration: the endpoints of the archived store, if the target is the bucket of its Milvus.
+/// For a restore without a configuration: what the archived settings say about the target bucket.
 #[boxed(?Send)]
-async fn find_store_of_bucket(archive: &Archive, request: &Request) -> Result<Option<Vec<String>>> {
+async fn identify_bucket(archive: &Archive, request: &Request) -> Result<TargetBucket> {
+    use storage::ErrorKind::{Expired, Unavailable};
+
     // on a spare machine, the same path is another folder
     if request.objects.to().is_none_or(|to| to.bucket.server().is_empty()) {
-        return Ok(None);
+        return Ok(TargetBucket::Other);
     }
-    let Some(reading) = unless_plan_explains(archive.read_recent_catalog().await)? else { return Ok(None) };
-    let catalog = &reading.catalog;
+    let Some(reading) = unless_plan_explains(archive.read_recent_catalog().await)? else {
+        return Ok(TargetBucket::Other);
+    };
 
-    // The plan warns of settings that cannot be read.
-    let setup = archive.read_setup(catalog, catalog.current().id, UnixMillis(i64::MAX)).await;
-    let Some(setup) = unless_plan_explains(setup)?.flatten() else { return Ok(None) };
-    let Ok(Config { source, milvus: Some(section), .. }) = setup.config() else { return Ok(None) };
-    Ok(is_own_bucket(&section, request).then_some(source.endpoints))
+    match archive.read_newest_config(&reading.catalog).await {
+        Ok(Some(Config { source, milvus: Some(section), .. })) if is_own_bucket(&section, request) => {
+            Ok(TargetBucket::OfMilvus { endpoints: source.endpoints })
+        }
+        Ok(_) => Ok(TargetBucket::Other),
+        Err(error) if matches!(error.kind, ErrorKind::Storage(Unavailable | Expired)) => Err(error),
+        // A denial may last: credentials need not cover the key rings, if the given key opens the restored point.
+        Err(error) => Ok(TargetBucket::Unknown(error)),
+    }
 }

@@ -47,8 +47,8 @@ async fn restore_is_not_cleared_after_a_passing_failure_to_read_the_settings() {
 async fn lasting_denial_of_the_settings_only_warns_of_the_skipped_check() {
     let Checked { archive, clearance, .. } = check_while_key_rings_fail(Fault::Denied).await;
 
-    let (sender, events) = mpsc::channel();
-    let reporter = Reporter::new(move |event| sender.send(event).unwrap());
+    let (sender, events) = mpsc::sync_channel(1);
+    let reporter = Reporter::new(move |event| sender.try_send(event).unwrap());
     clearance.unwrap().warn_if_unchecked(&archive, &reporter).await.unwrap();
     assert!(matches!(events.try_recv(), Ok(Event::Warning(text)) if text.contains("running Milvus")));
 }

@@ -1,6 +1,8 @@
 //! Why a restore may write to its targets, although a Milvus could still be using them.
 
-use eyrie_archive::{Error, Result};
+use async_recursion::async_recursion as boxed;
+use eyrie_archive::{Archive, Error, Result};
+use eyrie_object_storage::progress::Reporter;
 
 /// The answer to the question whether a Milvus still uses the bucket or the queue of a restore. No plan is made without one.
 #[derive(Debug, Clone)]
@@ -11,15 +13,38 @@ pub enum Clearance {
     Recovery,
     /// The targets that the user has named were checked, by `check_target` in the crate `agent`.
     Checked,
+    /// The targets were not checked: only the archive's newest settings say where Milvus is, and they could not be read. An
+    /// earlier point in time may still be readable, for example with an earlier key.
+    SettingsUnread(Error),
     /// The check of the targets has found a running Milvus. The plan is still made, because after a mistaken drop it has
     /// better advice than to stop Milvus. But it cannot be run.
     OnlyPlan(Error),
 }
 
 impl Clearance {
+    /// Warns if the targets were not checked. Is called once the plan is made, since most causes fail the plan too.
+    ///
+    /// # Errors
+    /// The settings can be read now, so that another attempt can check the targets; or the catalog cannot be read.
+    #[boxed(?Send)]
+    pub async fn warn_if_unchecked(&self, archive: &Archive, reporter: &Reporter) -> Result<()> {
+        let Self::SettingsUnread(cause) = self else { return Ok(()) };
+        let catalog = archive.read_recent_catalog().await?.catalog;
+        if archive.read_newest_config(&catalog).await.is_ok() {
+            return Err(cause.clone().advise("run the same command again"));
+        }
+
+        reporter.warn(format!(
+            "cannot check whether a running Milvus uses the target bucket, because the archive's newest settings \
+             cannot be read: {}. If the target is Milvus's bucket, stop Milvus before the restore",
+            cause.what()
+        ));
+        Ok(())
+    }
+
     pub(super) fn check_writing(&self) -> Result<()> {
         match self {
-            Self::PrivateTargets | Self::Recovery | Self::Checked => Ok(()),
+            Self::PrivateTargets | Self::Recovery | Self::Checked | Self::SettingsUnread(_) => Ok(()),
             Self::OnlyPlan(refusal) => Err(refusal.clone()),
         }
     }

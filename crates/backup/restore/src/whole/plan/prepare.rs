@@ -200,6 +200,7 @@ async fn plan_request(
         to.has_marker(&prepared.plan)?;
     }
     prepared.check_folders()?;
+    clearance.warn_if_unchecked(archive, reporter).await?;
     Ok(prepared)
 }
 
