@@ -210,7 +210,8 @@ fn away() -> Result<()> {
         store.etcdctl(&["put", "meanwhile", &n.to_string()])?;
     }
     until("it is ill, and says why", || {
-        let (status, health) = (agent.status()?, agent.get("/healthz")?);
+        let status = agent.status()?;
+        let health = agent.get("/healthz")?;
         let trouble = status["trouble"].as_str().unwrap_or_default().to_owned();
         Ok(health.0 == 503 && trouble.contains("s3://backups") && health.1.contains(&trouble[..40]))
     })?;
@@ -235,7 +236,8 @@ struct Line {
 impl Line {
     fn to(server: u16) -> Result<Line> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
-        let (port, cut) = (listener.local_addr()?.port(), Arc::new(AtomicBool::new(false)));
+        let port = listener.local_addr()?.port();
+        let cut = Arc::new(AtomicBool::new(false));
         let is_cut = cut.clone();
         std::thread::spawn(move || {
             for client in listener.incoming().flatten() {

@@ -68,7 +68,8 @@ fn a_file_that_is_put_back_is_no_longer_damage() -> Result<()> {
 #[test]
 fn heavy_zeros_that_an_earlier_release_has_archived_are_not_restored() -> Result<()> {
     for len in [500, 2 << 20] {
-        let (milvus, log) = (SmallMilvus::start()?, log_name(1, 1000));
+        let milvus = SmallMilvus::start()?;
+        let log = log_name(1, 1000);
         milvus.flush(1)?;
         milvus.write_object(&log, vec![0; len])?;
         let mut take = std::process::Command::new(eyrie_tests::peers::eyrie_0_1()?);
@@ -368,7 +369,8 @@ fn a_rebuilt_index_does_not_vouch_for_a_name_that_its_timeline_uses_again() -> R
             tail.kill();
         }
 
-        let (list, take) = (milvus.backup("list")?, milvus.backup("take")?);
+        let list = milvus.backup("list")?;
+        let take = milvus.backup("take")?;
         ensure!(take.code != 0, "running: {is_running}: {}{}", list.text, take.text);
         assert_says!(take.text, "something_is_missing");
         Ok(())

@@ -135,10 +135,14 @@ fn rejected() -> Result<()> {
     ] {
         let dir = tempfile::tempdir()?;
         let database = Database::later(version);
-        let (saved, from, data) = (dir.path().join("saved.db"), dir.path().join("etcd"), dir.path().join("data"));
+        let saved = dir.path().join("saved.db");
+        let from = dir.path().join("etcd");
+        let data = dir.path().join("data");
         std::fs::write(&saved, database.snapshot())?;
         database.data_dir(&from, &Log::applied())?;
-        let (saved, from, data) = (text(&saved)?, text(&from)?, text(&data)?);
+        let saved = text(&saved)?;
+        let from = text(&from)?;
+        let data = text(&data)?;
         let says = |what: &str, out: Output| -> Result<()> {
             let why = String::from_utf8_lossy(&out.stderr).into_owned();
             ensure!(!out.status.success() && why.contains(named), "{what} of {version}: {}\n{why}", out.status);

@@ -24,7 +24,8 @@ fn missing_and_short_files_are_named_and_come_back_from_an_encrypted_archive() -
     milvus.backup_ok("take")?;
     assert_says!(expect_exit(&doctor(&milvus, "--config eyrie.yaml")?, None)?, "bucket_is_complete", 4);
 
-    let (missing, short) = (log_name(3, 1000), log_name(3, 1001));
+    let missing = log_name(3, 1000);
+    let short = log_name(3, 1001);
     let contents = [remove(&milvus, &missing)?, remove(&milvus, &short)?];
     milvus.write_object(&short, &contents[1][..10])?;
     assert_says!(
@@ -82,7 +83,8 @@ fn other_content_is_found_by_reading_and_a_damaged_copy_is_never_written() -> Re
 #[test]
 fn a_file_that_was_archived_short_or_empty_is_not_taken_for_the_right_one() -> Result<()> {
     let milvus = birds()?;
-    let (short, empty) = (log_name(3, 1000), log_name(4, 1001));
+    let short = log_name(3, 1000);
+    let empty = log_name(4, 1001);
     let content = remove(&milvus, &short)?;
     milvus.write_object(&short, &content[..1])?;
     milvus.write_object(&empty, "")?;

@@ -176,7 +176,8 @@ fn an_agent_extends_locks_while_its_source_is_down() -> Result<()> {
     let lock = ", object-lock: {mode: compliance, days: 3}";
     configure(&milvus, &bucket(&milvus, &minio, "near", "root", lock), &agent)?;
     let config = fs::read_to_string(milvus.path("eyrie.yaml"))?;
-    let (source, nobody) = (milvus.store.endpoint(), format!("127.0.0.1:{}", eyrie_tests::ports::free()?));
+    let source = milvus.store.endpoint();
+    let nobody = format!("127.0.0.1:{}", eyrie_tests::ports::free()?);
     ensure!(config.contains(source.trim_start_matches("http://")));
     fs::write(milvus.path("eyrie.yaml"), config.replace(source.trim_start_matches("http://"), &nobody))?;
 
@@ -228,7 +229,8 @@ fn restricted_credentials(milvus: &SmallMilvus, minio: &Minio) -> Result<String>
         fs::write(milvus.path(format!("agent.{file}")), field(&response, &format!("<{element}>(.*?)<"))?)?;
     }
     let read = |file: &str| fs::read_to_string(milvus.path(format!("agent.{file}")));
-    let (user, token) = (format!("{}:{}", read("access")?, read("secret")?), read("token")?);
+    let user = format!("{}:{}", read("access")?, read("secret")?);
+    let token = read("token")?;
     let as_agent = ["-u", &user, "-H", &format!("x-amz-security-token: {token}")];
     minio.request("GET", "near", &as_agent)?;
     ensure!(minio.request("DELETE", "near/file", &as_agent).is_err(), "the agent may delete");
@@ -236,7 +238,8 @@ fn restricted_credentials(milvus: &SmallMilvus, minio: &Minio) -> Result<String>
 }
 
 fn bucket(milvus: &SmallMilvus, minio: &Minio, name: &str, user: &str, more: &str) -> String {
-    let (endpoint, files) = (minio.endpoint(), milvus.path(user).display().to_string());
+    let endpoint = minio.endpoint();
+    let files = milvus.path(user).display().to_string();
     format!(
         "{{url: 's3://{name}', endpoint: '{endpoint}', access-key: !file {files}.access, \
          secret-key: !file {files}.secret{more}}}"

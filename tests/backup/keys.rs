@@ -199,7 +199,8 @@ fn a_rebuilt_catalog_still_asks_for_the_key_of_earlier_objects() -> Result<()> {
 fn a_repaired_first_record_has_the_recipients_of_a_file_or_a_warning() -> Result<()> {
     for is_readable in [true, false] {
         let milvus = SmallMilvus::start()?;
-        let (recipient, file) = (keygen(&milvus, "key")?, milvus.path("recipients"));
+        let recipient = keygen(&milvus, "key")?;
+        let file = milvus.path("recipients");
         fs::write(&file, &recipient)?;
         milvus.configure(&format!("recipients: ['file:{}']", file.display()))?;
         milvus.flush(1)?;
@@ -239,8 +240,10 @@ fn a_removal_says_which_files_the_remaining_key_cannot_read() -> Result<()> {
 #[test]
 fn an_archive_of_format_1_is_rotated_after_its_migration() -> Result<()> {
     let milvus = SmallMilvus::start()?;
-    let (old, new) = (keygen(&milvus, "old")?, keygen(&milvus, "new")?);
-    let (file, archive) = (milvus.path("eyrie.yaml"), milvus.path("archive").display().to_string());
+    let old = keygen(&milvus, "old")?;
+    let new = keygen(&milvus, "new")?;
+    let file = milvus.path("eyrie.yaml");
+    let archive = milvus.path("archive").display().to_string();
     fs::write(&file, fs::read_to_string(&file)?.replace(&archive, &format!("{{url: {archive}, format: 1}}")))?;
     milvus.flush(1)?;
     milvus.backup_ok(&format!("take --recipient {old}"))?;
@@ -279,7 +282,8 @@ fn no_maintenance_lets_a_later_backup_write_in_clear() -> Result<()> {
 #[test]
 fn a_backup_without_the_section_milvus_does_not_write_in_clear() -> Result<()> {
     let (milvus, ..) = with_backup()?;
-    let (archive, before) = (milvus.path("archive"), files(&milvus.path("archive"))?);
+    let archive = milvus.path("archive");
+    let before = files(&milvus.path("archive"))?;
 
     let output =
         milvus.eyrie.output(&["take", "--archive", &archive.to_string_lossy(), "--etcd", &milvus.store.endpoint()])?;
@@ -344,7 +348,8 @@ fn all_data_is_encrypted_also_after_a_repair_without_configured_recipients() -> 
 #[test]
 fn an_object_from_before_the_encryption_is_repaired_only_for_the_configured_recipients() -> Result<()> {
     let milvus = SmallMilvus::start()?;
-    let (key, other) = (keygen(&milvus, "key")?, keygen(&milvus, "other")?);
+    let key = keygen(&milvus, "key")?;
+    let other = keygen(&milvus, "other")?;
     milvus.flush(1)?;
     milvus.backup_ok("take")?;
     milvus.backup_ok(&format!("take --recipient {key} --allow-unencrypted"))?;
@@ -367,7 +372,8 @@ fn an_object_from_before_the_encryption_is_repaired_only_for_the_configured_reci
 #[test]
 fn a_restore_plan_demands_a_key_that_only_two_of_many_objects_need() -> Result<()> {
     let milvus = SmallMilvus::start()?;
-    let (old, new) = (keygen(&milvus, "old")?, keygen(&milvus, "new")?);
+    let old = keygen(&milvus, "old")?;
+    let new = keygen(&milvus, "new")?;
     milvus.flush(5)?;
     milvus.backup_ok(&format!("take --recipient {old}"))?;
     // a sample of these 132 objects has every third one, and so neither of the last two
@@ -399,7 +405,8 @@ fn assert_all_data_is_encrypted(milvus: &SmallMilvus) -> Result<()> {
 /// A backup of one segment for the key in the file `old`. Returns its recipient, and that of the file `new`.
 fn with_backup() -> Result<(SmallMilvus, String, String)> {
     let milvus = SmallMilvus::start()?;
-    let (old, new) = (keygen(&milvus, "old")?, keygen(&milvus, "new")?);
+    let old = keygen(&milvus, "old")?;
+    let new = keygen(&milvus, "new")?;
     milvus.configure(&format!("recipients: [{old}]"))?;
     milvus.flush(1)?;
     milvus.backup_ok("take")?;

@@ -79,7 +79,8 @@ fn only_old_orphans_with_the_names_of_a_backup_are_deleted() -> Result<()> {
     let milvus = SmallMilvus::start()?;
     milvus.configure(SHORT_RETENTION)?;
     back_up_segment(&milvus, 1)?;
-    let (old, new) = ("objects/insert_log/1/old", "objects/insert_log/1/new");
+    let old = "objects/insert_log/1/old";
+    let new = "objects/insert_log/1/new";
     let of_others = ["objects/photos.tar", "full/monday.dump", "index/words.jsonl"];
     for name in [old, new].iter().chain(&of_others) {
         fs::write(milvus.path("archive").join(name), "no record names this")?;
@@ -101,7 +102,8 @@ fn heavy_a_paused_expire_deletes_no_file_of_its_successor() -> Result<()> {
     back_up_segment(&milvus, 1)?;
     // a killed backup has copied an object without recording it
     milvus.flush(2)?;
-    let (folder, orphan) = ("archive/objects/insert_log/1/2/2/100", format!("objects/{}", log_name(2, 1000)));
+    let folder = "archive/objects/insert_log/1/2/2/100";
+    let orphan = format!("objects/{}", log_name(2, 1000));
     fs::create_dir_all(milvus.path(folder))?;
     fs::copy(milvus.path("bucket").join(log_name(2, 1000)), milvus.path("archive").join(&orphan))?;
     backdate(&milvus, &orphan)?;

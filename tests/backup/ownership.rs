@@ -69,7 +69,8 @@ fn no_archive_or_replica_is_founded_over_the_remains_of_one() -> Result<()> {
     milvus.backup_ok("take")?;
 
     for folder in ["full", "tail", "index", "packs", "objects"] {
-        let (own, remains) = (milvus.path("archive").join(folder), milvus.path(format!("only-{folder}")));
+        let own = milvus.path("archive").join(folder);
+        let remains = milvus.path(format!("only-{folder}"));
         for (name, bytes) in files(&own)? {
             let path = remains.join(folder).join(name);
             fs::create_dir_all(path.parent().context("its folder")?)?;

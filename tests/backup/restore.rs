@@ -104,7 +104,8 @@ fn an_etcd_that_is_restored_under_its_old_id_leaves_no_gap() -> Result<()> {
     let etcd = Setup::new(&Program::upstream()?, dir.path())?;
     let store = etcd.clone().start()?;
     store.etcdctl_ok(&["put", "a", "1"])?;
-    let (archive, source) = (Archive::new(dir.path(), &Place::Host), format!("--etcd=http://{}", store.endpoint()));
+    let archive = Archive::new(dir.path(), &Place::Host);
+    let source = format!("--etcd=http://{}", store.endpoint());
     archive.run("take", &[&source])?;
     drop(store);
     std::fs::remove_dir_all(&etcd.data)?;
@@ -255,7 +256,8 @@ fn refusals() -> Result<()> {
     std::fs::create_dir(&full)?;
     std::fs::write(full.join("precious"), b"x")?;
     let new = dir.path().join("new");
-    let (full, new_text) = (text(&full), text(&new));
+    let full = text(&full);
+    let new_text = text(&new);
     let later = (newest + 1000).to_string();
     let escape = "../outside=http://127.0.0.1:1,b=http://127.0.0.1:2";
     let refuse = |args: &[&str]| -> Result<String> {
@@ -360,7 +362,8 @@ fn users() -> Result<()> {
         ] {
             store.etcdctl_ok(args)?;
         }
-        let (config, password) = (dir.path().join("eyrie.yaml"), dir.path().join("password"));
+        let config = dir.path().join("eyrie.yaml");
+        let password = dir.path().join("password");
         std::fs::write(&password, "of all")?;
         let archive = Archive::new(dir.path(), &Place::Host);
         std::fs::write(

@@ -178,7 +178,8 @@ fn drills_are_recorded_beside_a_running_backup() -> Result<()> {
 #[test]
 fn a_drill_holds_its_point_until_the_end() -> Result<()> {
     let milvus = archived_milvus()?;
-    let (leases, revision) = (milvus.path("archive/readers"), milvus.store.revision()?);
+    let leases = milvus.path("archive/readers");
+    let revision = milvus.store.revision()?;
     let script = milvus.path("check");
     std::fs::write(&script, format!("ls {}/1-{revision}-*", leases.display()))?;
     std::fs::set_permissions(&script, std::os::unix::fs::PermissionsExt::from_mode(0o700))?;

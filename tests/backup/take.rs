@@ -160,8 +160,8 @@ fn milvus(source: &Program) -> Result<()> {
     let milvus = Milvus::start(&home, &place, &setup.endpoint())?;
     milvus.session("create", "birds")?;
     let archive = format!("file://{}", dir.path().join("archive").display());
-    let (etcd, objects) =
-        (format!("http://{}", setup.endpoint()), format!("file://{}", home.join("objects").display()));
+    let etcd = format!("http://{}", setup.endpoint());
+    let objects = format!("file://{}", home.join("objects").display());
     let eyrie = Backup::new(dir.path(), &place);
     let take = ["take", "--archive", &archive, "--etcd", &etcd, "--bucket", &objects, "--output", "json"];
     let said = eyrie.run(&take)?;
@@ -188,13 +188,15 @@ fn envelopes(source: &Program) -> Result<()> {
     }
     let eyrie = Backup::new(dir.path(), &Place::Host);
     // a pair by each of the two tools, and each knows the other's
-    let (ours, theirs) = (dir.path().join("ours.key"), dir.path().join("theirs.key"));
+    let ours = dir.path().join("ours.key");
+    let theirs = dir.path().join("theirs.key");
     let made = eyrie.run(&["keygen", text(&ours)])?;
     let our_public = made.split_whitespace().next().context("a public key")?.to_owned();
     ensure!(shell(&format!("age-keygen -y {}", text(&ours)))?.trim_ascii() == our_public.as_bytes());
     shell(&format!("age-keygen -o {}", text(&theirs)))?;
     let their_public = String::from_utf8(shell(&format!("age-keygen -y {}", text(&theirs)))?)?.trim().to_owned();
-    let (folder, archive) = (dir.path().join("archive"), format!("file://{}", dir.path().join("archive").display()));
+    let folder = dir.path().join("archive");
+    let archive = format!("file://{}", dir.path().join("archive").display());
     let to = ["--archive", &archive, "--recipient", &our_public, "--recipient", &their_public];
     eyrie.run(&[&["take"], &to[..], &["--etcd", &format!("http://{}", store.endpoint())]].concat())?;
     let show = ["show", "--archive", &archive, "--identity", text(&theirs), "--output", "json"];

@@ -66,7 +66,8 @@ fn the_copy_of_a_shard_is_adopted_after_milvus_has_lost_the_object() -> Result<(
     let milvus = flushed_milvus()?;
     configure(&milvus, 2, "")?;
     milvus.backup_ok("take --shard 1/1")?;
-    let (object, aside) = (milvus.path("bucket").join(log_name(3, 1000)), milvus.path("aside"));
+    let object = milvus.path("bucket").join(log_name(3, 1000));
+    let aside = milvus.path("aside");
     fs::rename(&object, &aside)?;
 
     assert_eq!(done(&milvus, "take")?["shards"]["objects"], 24);

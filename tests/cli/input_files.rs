@@ -42,7 +42,8 @@ fn the_configuration_of_a_member() -> Verdict {
     // A file stands where the data directory should be, so each start ends with its name.
     let taken = work.path("0012-taken");
     std::fs::write(&taken, "x")?;
-    let (client, peer) = (ports::free()?, ports::free()?);
+    let client = ports::free()?;
+    let peer = ports::free()?;
     let clean = format!(
         "# a member\nname: 0012\ndata-dir: {}\nlisten-client-urls: http://127.0.0.1:{client}\n\
          advertise-client-urls: http://127.0.0.1:{client}\nlisten-peer-urls: http://127.0.0.1:{peer}\n\
@@ -135,7 +136,8 @@ fn certificates_and_keys() -> Result<()> {
     let work = Work::new()?;
     let authority = Authority::new(&work.path("ours"))?;
     let other = Authority::new(&work.path("other"))?;
-    let (server, client) = (authority.issue("server", Says::named("s"))?, authority.issue("client", Says::named("c"))?);
+    let server = authority.issue("server", Says::named("s"))?;
+    let client = authority.issue("client", Says::named("c"))?;
     // The authority that matters stands first: a mark before it, or a missing line end after it, must not hide it.
     let own = std::fs::read_to_string(authority.certificate())?;
     let bundle = format!("{own}{}", std::fs::read_to_string(other.certificate())?);
@@ -160,7 +162,8 @@ fn certificates_and_keys() -> Result<()> {
         let setup = Setup::new(&Program::under_test()?, &dir)?;
         let (setup, secure) = setup.tls_listener(&pair, &dir.join("ca.pem"), &["--client-crl-file", text(&crl)])?;
         let member = setup.start().with_context(|| format!("a member whose files have {name}"))?;
-        let (cert, key) = (saved(&client.cert, "client.pem")?, saved(&client.key, "client.key")?);
+        let cert = saved(&client.cert, "client.pem")?;
+        let key = saved(&client.key, "client.key")?;
         let identity = ["--cert", text(&cert), "--key", text(&key), "--endpoints", &secure, "endpoint", "health"];
         let joined = bundle.replace("-----\n-----", "----------");
         for (order, ca) in [("first", &bundle), ("last", &reversed), ("first, joined", &joined)] {
@@ -362,7 +365,8 @@ fn store_that_denies() -> Result<(String, std::sync::mpsc::Receiver<String>)> {
     let (tell, keys) = sync_channel(1000);
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
-            let (mut head, mut part) = (Vec::new(), [0; 4096]);
+            let mut head = Vec::new();
+            let mut part = [0; 4096];
             while !head.windows(4).any(|end| end == b"\r\n\r\n") {
                 match stream.read(&mut part) {
                     Ok(count @ 1..) => head.extend_from_slice(&part[..count]),

@@ -85,8 +85,9 @@ fn up_remembers_the_settings_of_its_bucket() -> Result<()> {
 #[test]
 fn up_reads_the_configuration_of_milvus() -> Result<()> {
     let machine = Machine::new()?;
-    let (objects, milvus, file) =
-        (machine.path("objects"), machine.path("milvus.yaml"), machine.path("eyrie-data/eyrie.yaml"));
+    let objects = machine.path("objects");
+    let milvus = machine.path("milvus.yaml");
+    let file = machine.path("eyrie-data/eyrie.yaml");
     std::fs::create_dir(&objects)?;
     std::fs::write(&milvus, format!("common: {{storageType: local}}\nlocalStorage: {{path: {}}}", objects.display()))?;
     machine.up("", &[])?.stop()?;

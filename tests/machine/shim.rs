@@ -99,7 +99,8 @@ fn has_a_name(own: &OwnedFd) -> bool {
 fn write_now(fd: c_int, bytes: &[u8], offset: u64) -> bool {
     let mut done = 0;
     while done < bytes.len() {
-        let (rest, at) = (&bytes[done..], offset + done as u64);
+        let rest = &bytes[done..];
+        let at = offset + done as u64;
         // SAFETY: pointer and length are those of a slice.
         let wrote = unsafe { syscall(libc::SYS_pwrite64, fd, rest.as_ptr(), rest.len(), at) };
         if wrote <= 0 {
@@ -120,7 +121,8 @@ fn read_now(fd: c_int, bytes: &mut [u8], offset: u64) -> usize {
 fn lay_over(writes: &[(u64, Vec<u8>)], bytes: &mut [u8], offset: u64) {
     let end = offset + bytes.len() as u64;
     for (at, data) in writes {
-        let (from, to) = ((*at).max(offset), (*at + data.len() as u64).min(end));
+        let from = (*at).max(offset);
+        let to = (*at + data.len() as u64).min(end);
         if from < to {
             let source = &data[(from - at) as usize..(to - at) as usize];
             bytes[(from - offset) as usize..(to - offset) as usize].copy_from_slice(source);

@@ -34,7 +34,8 @@ fn dropped_and_emptied_collections_come_back_with_their_unflushed_writes() -> Re
     let exported = machine.run(&format!("eyrie backup export --config eyrie.yaml {flags}"))?;
     ensure!(!exported.contains("WARNING") && !says!(exported, "message_queue"), "{exported}");
     let storage = |folder| format!("storage: {{provider: local, rootPath: '{}'}}", machine.path(folder).display());
-    let (live, backups) = (storage("milvus/objects"), storage("backups"));
+    let live = storage("milvus/objects");
+    let backups = storage("backups");
     std::fs::write(
         machine.path("backup.yaml"),
         format!("configVersion: v2\nmilvus: {{{live}}}\nbackup: {{{backups}}}"),

@@ -81,7 +81,8 @@ fn prepare_for_power_cuts(dir: &Path) -> anyhow::Result<Setup> {
 fn crash_under_load(prepare: Prepare) -> Verdict {
     let crashes = CRASHES[usize::from(std::env::var_os("EYRIE_LONG").is_some())];
     let mut dice = Rng::from_env();
-    let (mut done, mut writer) = (0, 1);
+    let mut done = 0;
+    let mut writer = 1;
     while done < crashes {
         let lives = CRASHES_PER_DIR.min(crashes - done);
         one_data_dir(prepare, &mut dice, lives, &mut writer).with_context(|| format!("after {done} crashes"))?;

@@ -128,7 +128,8 @@ impl RunningBroker {
 
     /// The content of the backup's setting `milvus.queue`.
     pub fn queue_setting(&self, machine: &Machine) -> String {
-        let (kind, at) = (self.setup.product().name(), machine.path(SECRETS).display().to_string());
+        let kind = self.setup.product().name();
+        let at = machine.path(SECRETS).display().to_string();
         let [port, web_port] = PULSAR_TLS_PORTS;
         match self.setup {
             BrokerSetup::Secured(Product::Kafka) => format!(
@@ -206,7 +207,8 @@ impl RunningBroker {
     }
 
     fn call_pulsar(&self, machine: &Machine, method: &str, path: &str) -> Result<()> {
-        let (url, login) = (self.nodes[0].admin_url(), format!("-H 'Authorization: Bearer {PULSAR_TOKEN}'"));
+        let url = self.nodes[0].admin_url();
+        let login = format!("-H 'Authorization: Bearer {PULSAR_TOKEN}'");
         machine
             .run(&format!("curl -sS --fail-with-body --noproxy '*' {login} -X {method} '{url}/admin/v2/{path}'"))
             .map(drop)

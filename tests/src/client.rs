@@ -142,7 +142,8 @@ impl Etcdctl {
     /// What a call that succeeded printed.
     pub fn call(&self, line: &str) -> Result<String> {
         let out = bounded(&mut self.command(line), CALL_LIMIT)?;
-        let (said, wrong) = (String::from_utf8_lossy(&out.stdout), String::from_utf8_lossy(&out.stderr));
+        let said = String::from_utf8_lossy(&out.stdout);
+        let wrong = String::from_utf8_lossy(&out.stderr);
         ensure!(out.status.success(), "`{line}`: {}: {wrong}", out.status);
         Ok(said.into_owned())
     }

@@ -54,7 +54,8 @@ impl Image {
     /// Not as root, or the Dockerfile has an instruction that is not known here.
     pub fn unpack(dir: &Path, hosts: &str) -> Result<Image> {
         ensure!(rustix::process::geteuid().is_root(), "a folder can only be the root of a process for root");
-        let (root, local) = (dir.join("image"), dir.join("local"));
+        let root = dir.join("image");
+        let local = dir.join("local");
         for folder in ["usr", "proc", "dev", "tmp", "run", "var", "etc"] {
             std::fs::create_dir_all(root.join(folder))?;
         }
@@ -100,7 +101,8 @@ impl Image {
 
     fn copy(&self, source: &Path, what: &str) -> Result<()> {
         let mut words = what.split_whitespace();
-        let (mut from, mut is_built) = (words.next().context("COPY")?, false);
+        let mut from = words.next().context("COPY")?;
+        let mut is_built = false;
         if from.starts_with("--from=") {
             (from, is_built) = (words.next().context("COPY")?, true);
         }
@@ -122,7 +124,8 @@ impl Image {
             self.local.display()
         );
         for (from, to) in &run.volumes {
-            let (from, to) = (from.display(), format!("{root}{to}"));
+            let from = from.display();
+            let to = format!("{root}{to}");
             let _ =
                 writeln!(script, "if [ -d {from} ]; then mkdir -p {to}; else mkdir -p $(dirname {to}); touch {to}; fi");
             let _ = writeln!(script, "mount --bind {from} {to}");

@@ -116,7 +116,8 @@ fn history() -> Rows {
     let mut records: Vec<(Vec<u8>, String, bool, i64)> = Vec::new();
     let mut alive: BTreeMap<String, (i64, i64)> = BTreeMap::new();
     for n in 0..CHANGES {
-        let (key, revision) = (format!("key-{:02}", n % 13), n + 2);
+        let key = format!("key-{:02}", n % 13);
+        let revision = n + 2;
         if n % 11 == 7 {
             alive.remove(&key);
             records.push((position(revision, 0, true), key.clone(), true, revision));

@@ -37,7 +37,8 @@ impl FileTraffic {
 
     /// The files of these subfolders that were read since, and the new ones. Deleted files are not counted.
     pub fn read_and_written(&self, subfolders: &[&str]) -> Result<(Amount, Amount)> {
-        let (mut read, mut written) = (Amount::default(), Amount::default());
+        let mut read = Amount::default();
+        let mut written = Amount::default();
         for folder in subfolders.iter().map(|name| self.folder.join(name)).filter(|folder| folder.exists()) {
             for path in paths_below(&folder)? {
                 let Ok(file) = path.metadata() else { continue };

@@ -63,11 +63,13 @@ impl LargeMilvus {
 
         let restored: Arc<[AtomicBool]> = (0..segments * LOGS_PER_SEGMENT).map(|_| AtomicBool::new(false)).collect();
         let listener = TcpListener::bind("127.0.0.1:0")?;
-        let (endpoint, requests) = (format!("http://{}", listener.local_addr()?), Arc::<AtomicU64>::default());
+        let endpoint = format!("http://{}", listener.local_addr()?);
+        let requests = Arc::<AtomicU64>::default();
         let milvus = Self { endpoint, restored: restored.clone(), requests: requests.clone() };
         std::thread::spawn(move || {
             for connection in listener.incoming().flatten() {
-                let (restored, requests) = (restored.clone(), requests.clone());
+                let restored = restored.clone();
+                let requests = requests.clone();
                 std::thread::spawn(move || serve(&connection, &restored, &requests));
             }
         });

@@ -161,7 +161,8 @@ impl Milvus {
         let mut c = self.script(script, args)?;
         c.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let out = bounded(&mut c, SESSION_LIMIT)?;
-        let (said, wrong) = (String::from_utf8_lossy(&out.stdout), String::from_utf8_lossy(&out.stderr));
+        let said = String::from_utf8_lossy(&out.stdout);
+        let wrong = String::from_utf8_lossy(&out.stderr);
         ensure!(
             out.status.success(),
             "`{script} {args:?}` failed: {}\n{said}\n{}\nmilvus log:\n{}",

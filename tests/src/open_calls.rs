@@ -133,7 +133,8 @@ pub async fn endless(endpoint: &str) -> Result<OpenCalls> {
     calls.add("watch that wants a leader", watch(connect(endpoint).await?, key("a"), true));
     let all = pb::WatchCreateRequest { progress_notify: true, fragment: true, range_end: "z".into(), ..key("a") };
     calls.add("watch with progress and fragments", watch(connect(endpoint).await?, all, false));
-    let (at, keep_alive) = (channel.clone(), pb::LeaseKeepAliveRequest { id: 1 });
+    let at = channel.clone();
+    let keep_alive = pb::LeaseKeepAliveRequest { id: 1 };
     calls.add("lease keep-alive", async move {
         last(LeaseClient::new(at).lease_keep_alive(open_after(keep_alive)).await, Duration::ZERO).await
     });

@@ -44,7 +44,8 @@ pub fn write(store: &Store, folder: &Path) -> Result<()> {
     let keys = keys.split_once("\nkeys\n").context("keys")?.1;
     let put = |line: &str| {
         let (key, value) = line.split_once(' ').unwrap_or((line, ""));
-        let (key, value) = (STANDARD.encode(unescape(key)), STANDARD.encode(unescape(value)));
+        let key = STANDARD.encode(unescape(key));
+        let value = STANDARD.encode(unescape(value));
         format!("{{\"requestPut\":{{\"key\":\"{key}\",\"value\":\"{value}\"}}}}")
     };
     let lines: Vec<&str> = keys.lines().filter(|line| !line.is_empty()).collect();

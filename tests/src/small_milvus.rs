@@ -74,7 +74,8 @@ impl SmallMilvus {
 
     /// Writes `eyrie.yaml` with these further lines.
     pub fn configure(&self, more: &str) -> Result<()> {
-        let (root, endpoint) = (self.dir.path().display(), self.store.endpoint());
+        let root = self.dir.path().display();
+        let endpoint = self.store.endpoint();
         let text = format!(
             "source: {{ endpoints: [{endpoint}] }}\nmilvus: {{ bucket: {root}/bucket }}\narchive: {root}/archive\n{more}\n"
         );
@@ -89,7 +90,8 @@ impl SmallMilvus {
 
     /// Replaces the folder `archive` in `eyrie.yaml` by these settings.
     pub fn move_archive(&self, archive: &str) -> Result<()> {
-        let (file, folder) = (self.path("eyrie.yaml"), format!("\narchive: {}\n", self.path("archive").display()));
+        let file = self.path("eyrie.yaml");
+        let folder = format!("\narchive: {}\n", self.path("archive").display());
         let text = std::fs::read_to_string(&file)?.replace(&folder, &format!("\narchive: {archive}\n"));
         Ok(std::fs::write(file, text)?)
     }

@@ -202,7 +202,8 @@ impl Store {
         let mut versions = serde_json::Value::Null;
         let are_set = wait_until(START_LIMIT, || {
             versions = self.setup.place.get(&url).and_then(|body| body.parse().ok()).unwrap_or_default();
-            let (cluster, storage) = (&versions["etcdcluster"], &versions["storage"]);
+            let cluster = &versions["etcdcluster"];
+            let storage = &versions["storage"];
             cluster.as_str().is_some_and(|version| version != "not_decided")
                 && (defers_commits || storage.is_null() || storage == cluster)
         });
@@ -332,7 +333,8 @@ impl Drop for Store {
 pub fn bounded(command: &mut Command, limit: Duration) -> Result<Output> {
     let mut child = command.spawn().with_context(|| format!("start {command:?}"))?;
     let end = Instant::now() + limit;
-    let (out, err) = (drain(child.stdout.take()), drain(child.stderr.take()));
+    let out = drain(child.stdout.take());
+    let err = drain(child.stderr.take());
     let status = loop {
         if let Some(status) = child.try_wait()? {
             break status;

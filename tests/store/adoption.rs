@@ -327,7 +327,8 @@ fn an_etcd_with_a_wal_dir_is_adopted_and_its_later_writes_are_noticed() -> Resul
 fn a_wal_dir_that_is_also_mounted_in_the_data_directory_is_refused() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let etcd = killed_etcd(dir.path())?;
-    let (default, disk) = (etcd.data.join("member/wal"), dir.path().join("disk"));
+    let default = etcd.data.join("member/wal");
+    let disk = dir.path().join("disk");
     std::fs::rename(&default, &disk)?;
     std::fs::create_dir(&default)?;
 

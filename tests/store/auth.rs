@@ -202,7 +202,8 @@ fn read_all(dir: &Path, files: &mut Vec<(String, Vec<u8>)>) -> Result<()> {
 
 #[test]
 fn users_and_roles_travel_to_upstream_and_back() -> Verdict {
-    let (ours, upstream) = (Program::under_test()?, Program::upstream()?);
+    let ours = Program::under_test()?;
+    let upstream = Program::upstream()?;
     travels(&upstream, &ours)?;
     travels(&ours, &upstream)?;
     Ok(())
@@ -293,7 +294,8 @@ fn signed_tokens() -> Result<()> {
         let said = http(store, "/v3/auth/authenticate", &format!(r#"{{"name":"{name}","password":"pw"}}"#), None)?;
         Ok(said.split("\"token\":\"").nth(1).and_then(|rest| rest.split('"').next()).context(said.clone())?.to_owned())
     };
-    let (bo, put) = (log_in(&store, "bo")?, r#"{"key":"aw==","value":"dg=="}"#);
+    let bo = log_in(&store, "bo")?;
+    let put = r#"{"key":"aw==","value":"dg=="}"#;
     ensure!(bo.split('.').count() == 3, "{bo}");
     ensure!(http(&store, "/v3/kv/put", put, Some(&bo))?.contains("\"revision\""));
     ensure!(http(&store, "/v3/kv/put", put, Some(&format!("Bearer {bo}")))?.contains("\"revision\""));

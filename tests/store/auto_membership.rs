@@ -24,7 +24,8 @@ fn a_member_that_lost_its_directory_joins_in_its_own_place() -> Result<()> {
     writer.progresses()?;
 
     // First the volume is only not mounted. When it returns, its ID is gone.
-    let (data, unmounted) = (set.setups[1].data.clone(), dir.path().join("unmounted"));
+    let data = set.setups[1].data.clone();
+    let unmounted = dir.path().join("unmounted");
     set.pods[1].kill9()?;
     std::fs::rename(&data, &unmounted)?;
     set.pods[1].spawn_again()?;

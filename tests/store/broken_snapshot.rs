@@ -51,9 +51,11 @@ fn goes_on() -> Result<()> {
 
     // Somebody writes all the time.
     let over = Arc::new(AtomicBool::new(false));
-    let (told, at) = (over.clone(), endpoint.clone());
+    let told = over.clone();
+    let at = endpoint.clone();
     let writer = runtime.spawn(async move {
-        let (wire, mut took) = (Wire::new(&at)?, Vec::new());
+        let wire = Wire::new(&at)?;
+        let mut took = Vec::new();
         while !told.load(Ordering::Relaxed) {
             let begun = Instant::now();
             wire.put(b"meanwhile", took.len().to_string().as_bytes(), 0).await?;
@@ -81,7 +83,8 @@ fn goes_on() -> Result<()> {
     cluster.members[1].wait_ready()?;
     cluster.agree(&[0, 1])?;
 
-    let (broke, carried) = (line.broke.load(Ordering::Relaxed), line.carried.load(Ordering::Relaxed) >> 20);
+    let broke = line.broke.load(Ordering::Relaxed);
+    let carried = line.carried.load(Ordering::Relaxed) >> 20;
     let went_on =
         cluster.members[1].log_tail(usize::MAX).matches("continuing to receive an interrupted snapshot").count() as u64;
     let p99 = took[took.len() * 99 / 100];
@@ -130,13 +133,16 @@ impl Line {
         let own = ports::free()?;
         let listener = TcpListener::bind(("127.0.0.1", own))?;
         let line = Line { port: own, broke: Arc::default(), carried: Arc::default() };
-        let (broke, carried) = (line.broke.clone(), line.carried.clone());
+        let broke = line.broke.clone();
+        let carried = line.carried.clone();
         // Far ends that hear nothing stay open here.
         let forgotten = Arc::new(Mutex::new(Vec::new()));
         std::thread::spawn(move || {
             for near in listener.incoming().map_while(Result::ok) {
                 let Ok(far) = TcpStream::connect(("127.0.0.1", port)) else { continue };
-                let (broke, carried, forgotten) = (broke.clone(), carried.clone(), forgotten.clone());
+                let broke = broke.clone();
+                let carried = carried.clone();
+                let forgotten = forgotten.clone();
                 let writes = writes.clone();
                 let _ = connect(near, far, move |near, far, bytes, so_far| {
                     carried.fetch_add(bytes, Ordering::Relaxed);
@@ -146,7 +152,7 @@ impl Line {
                     let needed = WRITES_PER_BREAK * (broke.load(Ordering::Relaxed) + 1);
                     wait_until(WHOLE_LIMIT, || writes.load(Ordering::Relaxed) >= needed);
                     let _ = near.shutdown(Shutdown::Both);
-                    if broke.fetch_add(1, Ordering::Relaxed) % 2 == 0 {
+                    if broke.fetch_add(1, Ordering::Relaxed).is_multiple_of(2) {
                         let _ = far.shutdown(Shutdown::Both);
                     } else if let Ok(far) = far.try_clone() {
                         forgotten.lock().expect("no panic while it is held").push(far);
@@ -165,15 +171,18 @@ fn connect(
     far: TcpStream,
     breaks: impl Fn(&TcpStream, &TcpStream, u64, u64) -> bool + Send + 'static,
 ) -> Result<()> {
-    let (mut answers, mut back) = (far.try_clone()?, near.try_clone()?);
+    let mut answers = far.try_clone()?;
+    let mut back = near.try_clone()?;
     std::thread::spawn(move || {
         let _ = std::io::copy(&mut answers, &mut back);
         let _ = back.shutdown(Shutdown::Both);
     });
-    let (mut from, mut to) = (near, far);
+    let mut from = near;
+    let mut to = far;
     std::thread::Builder::new()
         .spawn(move || {
-            let (mut buffer, mut so_far) = (vec![0; 64 << 10], 0);
+            let mut buffer = vec![0; 64 << 10];
+            let mut so_far = 0;
             while let Ok(some @ 1..) = from.read(&mut buffer) {
                 so_far += some as u64;
                 if to.write_all(&buffer[..some]).is_err() {

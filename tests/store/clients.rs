@@ -27,7 +27,8 @@ fn is_content(mut client: Command) -> Result<()> {
     let store = Setup::new(&Program::under_test()?, dir.path())?.start()?;
     client.arg(store.endpoint()).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let out = bounded(&mut client, Duration::from_secs(60))?;
-    let (said, wrong) = (String::from_utf8_lossy(&out.stdout), String::from_utf8_lossy(&out.stderr));
+    let said = String::from_utf8_lossy(&out.stdout);
+    let wrong = String::from_utf8_lossy(&out.stderr);
     println!("{said}");
     ensure!(out.status.success(), "{}\n{said}\n{wrong}\nlog:\n{}", out.status, store.log_tail(10));
     Ok(())

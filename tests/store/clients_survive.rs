@@ -89,7 +89,8 @@ fn inject_faults(cluster: &mut Cluster, notes: &Lines, leader: impl Fn(&mut Clus
         let signal = if kill % 3 == 2 { Signal::TERM } else { Signal::KILL };
         cluster.members[dies].signal(signal)?;
         cluster.members[dies].wait_end(END_LIMIT)?;
-        let (begun, before) = (Instant::now(), count(notes, "put "));
+        let begun = Instant::now();
+        let before = count(notes, "put ");
         let goes_on = wait_until(WITHOUT_WRITES_MAX, || count(notes, "put ") > before + 1);
         ensure!(goes_on, "no write for {WITHOUT_WRITES_MAX:?} after member {dies} got {signal:?}: {}", tail(notes));
         println!("member {dies} got {signal:?}, leader: {}; wrote again after {:?}", dies == leader, begun.elapsed());
@@ -140,7 +141,10 @@ fn check_history(cluster: &Cluster, notes: &Lines) -> Result<()> {
     let by_key: BTreeMap<&str, (i64, &str)> =
         truth.iter().map(|(revision, key, value)| (key.as_str(), (*revision, value.as_str()))).collect();
     ensure!(truth.iter().all(|(_, _, value)| value != "deleted"), "the lease ended: {truth:?}");
-    let (mut puts, mut gets, mut failed, mut received) = (0, 0, 0, Vec::new());
+    let mut puts = 0;
+    let mut gets = 0;
+    let mut failed = 0;
+    let mut received = Vec::new();
     for line in notes.iter() {
         match line.split(' ').collect::<Vec<_>>()[..] {
             ["put", key, value, revision] => {
@@ -187,7 +191,8 @@ fn etcdctl_survives() -> Result<()> {
     let ours = Authority::new(&dir.path().join("ours"))?;
     let ca = ours.certificate();
     let server = ours.issue("server", Says::named("server"))?;
-    let (mut setups, mut urls) = (Vec::new(), Vec::new());
+    let mut setups = Vec::new();
+    let mut urls = Vec::new();
     for setup in Cluster::setups(&Program::under_test()?, dir.path(), 3, &QUICK)? {
         let (setup, url) = setup.tls_listener(&server, &ca, &["--client-cert-auth"])?;
         setups.push(setup);
@@ -219,7 +224,9 @@ fn etcdctl_survives() -> Result<()> {
     retry(END_LIMIT, || app.json(&format!("put {PREFIX}leased here --lease={lease:x}")))?;
     let watching = app.start(&format!("watch {PREFIX} --prefix --rev=1 {PATIENT}"))?;
     let writing = {
-        let (app, notes, over) = (app.clone(), notes.clone(), over.clone());
+        let app = app.clone();
+        let notes = notes.clone();
+        let over = over.clone();
         std::thread::spawn(move || write(&app, &notes, &over))
     };
     let root = ctl(&urls, &client, &ca, "root:rootpw")?;
@@ -248,7 +255,8 @@ fn etcdctl_survives() -> Result<()> {
 }
 
 fn ctl(urls: &[String], client: &Pair, ca: &std::path::Path, user: &str) -> Result<Etcdctl> {
-    let (urls, ca) = (urls.join(","), ca.to_string_lossy().into_owned());
+    let urls = urls.join(",");
+    let ca = ca.to_string_lossy().into_owned();
     let flags = ["--endpoints", &urls, "--cacert", &ca, "--cert", client.cert(), "--key", client.key(), "--user", user];
     let more = ["--dial-timeout=2s", "--command-timeout=3s", "-w", "json"];
     Etcdctl::new(&Place::Host, &[&flags[..], &more].concat())

@@ -92,7 +92,8 @@ fn through_each_member() -> Result<()> {
         let table = three.etcdctl_ok(2, &["endpoint", "status", "--cluster"])?;
         ensure!(table.lines().count() == 3 && table.matches(", true,").count() == 1, "{table}");
         let leader = three.leader()?;
-        let (next, id) = ((leader + 1) % 3, three.id((leader + 1) % 3)?);
+        let next = (leader + 1) % 3;
+        let id = three.id((leader + 1) % 3)?;
         let refused = three.etcdctl(next, &["move-leader", &format!("{id:x}")])?;
         ensure!(String::from_utf8_lossy(&refused.stderr).contains("no leader endpoint given"), "{refused:?}");
         three.etcdctl_ok(leader, &["move-leader", &format!("{id:x}")])?;
@@ -115,12 +116,15 @@ struct Load {
 impl Load {
     fn start(cluster: &Cluster) -> Result<Load> {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-        let (stop, ledger) = (Arc::new(AtomicBool::new(false)), Ledger::default());
+        let stop = Arc::new(AtomicBool::new(false));
+        let ledger = Ledger::default();
         let mut tasks = Vec::new();
         let endpoints: Vec<String> = cluster.members.iter().map(|member| member.endpoint()).collect();
         for (at, endpoint) in endpoints.iter().enumerate() {
             for writer in 0..2_u64 {
-                let (stop, ledger, endpoint) = (stop.clone(), ledger.clone(), endpoint.clone());
+                let stop = stop.clone();
+                let ledger = ledger.clone();
+                let endpoint = endpoint.clone();
                 tasks.push(runtime.spawn(async move {
                     let wire = Wire::new(&endpoint)?;
                     for life in 1.. {
@@ -137,7 +141,8 @@ impl Load {
                 }));
             }
         }
-        let (until, received) = (stop.clone(), ledger.clone());
+        let until = stop.clone();
+        let received = ledger.clone();
         tasks.push(runtime.spawn(async move {
             for turn in 0.. {
                 if until.load(Ordering::Relaxed) {
@@ -163,7 +168,8 @@ impl Load {
 
     /// Waits until writes go on; how long that took.
     fn goes_on(&self, limit: Duration) -> Result<Duration> {
-        let (before, begun) = (self.told(), Instant::now());
+        let before = self.told();
+        let begun = Instant::now();
         ensure!(wait_until(limit, || self.told() > before), "no write is acknowledged for {limit:?}");
         Ok(begun.elapsed())
     }

@@ -113,7 +113,8 @@ fn no_script_is_forgotten() {
 
 #[test]
 fn there_is_enough_to_talk_about() -> Verdict {
-    let (mut ctl, mut http) = (0, 0);
+    let mut ctl = 0;
+    let mut http = 0;
     for file in FILES {
         let count = conversation::commands(file)?;
         if matches!(*file, "gateway.txt" | "pages.txt") { http += count } else { ctl += count }
@@ -151,7 +152,8 @@ fn compare_help(upstream: &[OsString], ours: &[OsString], path: &[&str], missing
         anyhow::Ok(String::from_utf8([output.stdout, output.stderr].concat())?)
     };
     let words = [path, &["--help"]].concat();
-    let (mut theirs, own) = (help(upstream, &words)?, help(ours, &words)?);
+    let mut theirs = help(upstream, &words)?;
+    let own = help(ours, &words)?;
     if path.is_empty() {
         theirs += &help(upstream, &["options"])?;
     }

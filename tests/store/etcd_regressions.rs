@@ -145,7 +145,9 @@ async fn progress(store: &Store) -> Result<()> {
         }
         anyhow::Ok(last)
     });
-    let (mut over, mut told, mut newest) = (0, 0, 0);
+    let mut over = 0;
+    let mut told = 0;
+    let mut newest = 0;
     while !writer.is_finished() {
         stream.ask_progress().await?;
         loop {
@@ -369,7 +371,8 @@ fn users(three: &mut Cluster, _dir: &Path) -> Result<()> {
 /// A member that has slept through writes begins a watch only where it was asked to.
 async fn behind(three: &mut Cluster) -> Result<()> {
     let leader = three.leader()?;
-    let (slow, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let slow = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     for round in 0..3 {
         let wire = Wire::new(&three.members[other].endpoint())?;
         put_with_retries(&wire, b"k/first", b"value").await?;
@@ -410,7 +413,8 @@ async fn compacted_read(three: &mut Cluster) -> Result<()> {
         let refused = kv.txn(TxnRequest { success: ops.into(), ..Default::default() }).await;
         let said = refused.err().context("a transaction that can't be answered was taken")?;
         ensure!(said.message() == "etcdserver: mvcc: required revision has been compacted", "{said:?}");
-        let (value, now) = (wire.read(b"k").await?, wire.revision().await?);
+        let value = wire.read(b"k").await?;
+        let now = wire.revision().await?;
         ensure!(value.as_deref() == Some(b"2") && now == last, "it changed {value:?} at {now}, before it was {last}");
         ensure!(three.members[at].is_running(), "member {at} ended");
     }
@@ -462,7 +466,8 @@ async fn two_snapshots(three: &mut Cluster) -> Result<()> {
         // More than the leader keeps in memory: 80 MiB.
         let wire = Wire::new(&three.members[stays].endpoint())?;
         for n in 0..80_u8 {
-            let (key, value) = (format!("large/{n}"), vec![round ^ n; 1 << 20]);
+            let key = format!("large/{n}");
+            let value = vec![round ^ n; 1 << 20];
             put_with_retries(&wire, key.as_bytes(), &value).await?;
         }
         three.members[away] = three.members[away].setup.spawn()?;
@@ -482,7 +487,8 @@ async fn two_snapshots(three: &mut Cluster) -> Result<()> {
 /// Who was removed is unknown for ever: after restarts, in a snapshot that is restored, and in a forced new cluster.
 fn removed(three: &mut Cluster, dir: &Path) -> Result<()> {
     let gone = (three.leader()? + 1) % 3;
-    let (stays, other) = ((gone + 1) % 3, (gone + 2) % 3);
+    let stays = (gone + 1) % 3;
+    let other = (gone + 2) % 3;
     let id = format!("{:x}", three.id(gone)?);
     let remove = || three.etcdctl(stays, &["member", "remove", &id]).is_ok_and(|out| out.status.success());
     ensure!(wait_until(GO_ON, remove), "member remove {id}");

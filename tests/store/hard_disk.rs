@@ -49,7 +49,8 @@ fn a_full_disk_is_cured_by_deleting_and_compacting_all_keys_or_half_of_them() ->
         let disk = SmallDisk::mount(&dir.path().join("disk"), DISK_MIB)?;
         let mut store =
             Setup { data: disk.path().join("data"), ..Setup::new(&Program::under_test()?, dir.path())? }.start()?;
-        let (caller, value) = (store.caller()?, vec![b'x'; 100_000]);
+        let caller = store.caller()?;
+        let value = vec![b'x'; 100_000];
         let put = |number: u64| caller.put(&format!("fill/{}/{number}", ["even", "odd"][number as usize % 2]), &value);
         let written = (0..4_000).take_while(|number| retry(Duration::from_secs(3), || put(*number)).is_ok()).count();
         ensure!((100..4_000).contains(&written), "{written} writes");
@@ -241,7 +242,8 @@ fn flipped_bits() -> Result<()> {
     let sizes: Vec<u64> = files.iter().map(|f| Ok(whole.data.join(f).metadata()?.len())).collect::<Result<_>>()?;
     for i in 0..FLIPS[usize::from(std::env::var_os("EYRIE_LONG").is_some())] {
         // Each file in turn, and often near its ends, where its structure is.
-        let (file, size) = (&files[i % files.len()], sizes[i % files.len()]);
+        let file = &files[i % files.len()];
+        let size = sizes[i % files.len()];
         if size == 0 {
             continue;
         }

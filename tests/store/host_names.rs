@@ -117,7 +117,9 @@ fn certificates_that_are_marked_as_a_ca_are_verified_as_by_etcd() -> Result<()> 
         let _store = setup.start()?;
 
         // At once, since a refused client tries until its timeout.
-        let (ctl, url, ca) = (&program.ctl, &url, &ca);
+        let ctl = &program.ctl;
+        let url = &url;
+        let ca = &ca;
         std::thread::scope(|scope| {
             let calls = clients
                 .each_ref()

@@ -60,7 +60,8 @@ async fn assert_no_delay<F>(read: impl Fn(usize) -> F, mut probe: impl AsyncFnMu
 where
     F: Future<Output = Result<()>> + Send + 'static,
 {
-    let (mut size, mut delays) = (1, Vec::new());
+    let mut size = 1;
+    let mut delays = Vec::new();
     while size < SIZE_MAX {
         let begun = Instant::now();
         let reading = tokio::spawn(read(size));
@@ -142,7 +143,8 @@ async fn reads_and_renewals_go_on_during_the_ranges_of_a_write() -> Result<()> {
     let writer = kv.clone();
     let write = |ranges: usize| {
         let success = [vec![op(newest_key()); ranges], vec![put.clone()]].concat();
-        let (begun, mut writer) = (Instant::now(), writer.clone());
+        let begun = Instant::now();
+        let mut writer = writer.clone();
         async move {
             let written = writer.txn(TxnRequest { success, ..Default::default() }).await;
             // a long write may time out

@@ -74,9 +74,10 @@ fn traffic_between_members_and_its_failures_are_counted() -> Result<()> {
     let mut cluster = Cluster::start(&Program::under_test()?, dir.path(), 3, &[])?;
     let leader = cluster.leader()?;
     let follower = (leader + 1) % 3;
-    let (at_leader, at_follower) = (cluster.members[leader].endpoint(), cluster.members[follower].endpoint());
-    let (to, from) =
-        (format!("{{To=\"{:x}\"}}", cluster.id(follower)?), format!("{{From=\"{:x}\"}}", cluster.id(leader)?));
+    let at_leader = cluster.members[leader].endpoint();
+    let at_follower = cluster.members[follower].endpoint();
+    let to = format!("{{To=\"{:x}\"}}", cluster.id(follower)?);
+    let from = format!("{{From=\"{:x}\"}}", cluster.id(leader)?);
     let reaches = |endpoint: &str, name: String, least: f64| {
         wait_until(NOTICE_LIMIT, || value(endpoint, &format!("etcd_{name}")).is_ok_and(|value| value >= least))
     };

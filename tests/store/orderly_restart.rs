@@ -140,7 +140,8 @@ fn clients_survive(members: usize, signal: Signal) -> Result<()> {
     let mut calls = LongCalls::start(&ctl, &json)?;
     let over = Arc::new(AtomicBool::new(false));
     let writer = {
-        let (ctl, over) = (ctl.clone(), over.clone());
+        let ctl = ctl.clone();
+        let over = over.clone();
         std::thread::spawn(move || write(&ctl, &over))
     };
     for at in 0..members {
@@ -225,7 +226,8 @@ fn leaders_hand_over() -> Result<()> {
         let leader = cluster.leader()?;
         let over = Arc::new(AtomicBool::new(false));
         let writer = |number: usize| {
-            let (over, other) = (over.clone(), cluster.members[(leader + 1 + number % 2) % 3].endpoint());
+            let over = over.clone();
+            let other = cluster.members[(leader + 1 + number % 2) % 3].endpoint();
             std::thread::spawn(move || write_through(&other, &format!("{round}/{number}"), &over))
         };
         let writers: Vec<_> = (0..WRITERS).map(writer).collect();
@@ -240,7 +242,8 @@ fn leaders_hand_over() -> Result<()> {
 
         let have_continued = wait_for_writes(&follower);
         over.store(true, Ordering::Relaxed);
-        let (mut writes, mut longest) = (0, Duration::ZERO);
+        let mut writes = 0;
+        let mut longest = Duration::ZERO;
         for writer in writers {
             let (own, slowest) = writer.join().map_err(|_| anyhow::anyhow!("a writer panicked"))??;
             (writes, longest) = (writes + own, longest.max(slowest));
@@ -268,7 +271,8 @@ fn write_through(endpoint: &str, prefix: &str, over: &AtomicBool) -> Result<(usi
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let wire = Wire::new(endpoint)?;
-        let (mut writes, mut longest) = (0, Duration::ZERO);
+        let mut writes = 0;
+        let mut longest = Duration::ZERO;
         while !over.load(Ordering::Relaxed) {
             let begun = Instant::now();
             let key = format!("{prefix}/{writes}");
@@ -339,7 +343,8 @@ fn calls_without_quorum_end() -> Result<()> {
         let refused = calls.ended();
         println!("answered at once: {refused:?}");
         cluster.members[survivor].signal(Signal::TERM)?;
-        let (mut waited, all) = (0, runtime.block_on(calls.end(RESUME_LIMIT))?);
+        let mut waited = 0;
+        let all = runtime.block_on(calls.end(RESUME_LIMIT))?;
         for Ended { call, status, .. } in all.iter().filter(|ended| !refused.contains(&ended.call)) {
             println!("{call}: {status}");
             // this answer needs no quorum, and may still be on its way

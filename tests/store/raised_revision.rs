@@ -36,7 +36,8 @@ fn a_complete_rescue_keeps_the_hash() -> Result<()> {
 
 #[test]
 fn heavy_a_cluster_is_backed_up_while_it_goes_back_to_the_earlier_release() -> Result<()> {
-    let (dir, ours) = (tempfile::tempdir()?, Program::under_test()?);
+    let dir = tempfile::tempdir()?;
+    let ours = Program::under_test()?;
     let snapshot = make_snapshot(dir.path())?;
     let mut setups = Cluster::setups(&ours, dir.path(), 3, &[])?;
     setups.iter().try_for_each(|setup| restore_raised(setup, &snapshot))?;

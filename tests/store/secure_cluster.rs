@@ -106,7 +106,8 @@ fn knock(url: &str, ca: &Path, pair: Option<&Pair>) -> Result<Option<String>> {
 
 fn strangers() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let (ours, others) = (Authority::new(&dir.path().join("ours"))?, Authority::new(&dir.path().join("others"))?);
+    let ours = Authority::new(&dir.path().join("ours"))?;
+    let others = Authority::new(&dir.path().join("others"))?;
     let revoked = ours.issue("revoked", Says::named("member"))?;
     ours.revoke(&revoked)?;
     let list = dir.path().join("list.pem");
@@ -118,7 +119,8 @@ fn strangers() -> Result<()> {
     }
     three.agree(&[0, 1, 2])?;
 
-    let (url, ca) = (setups[0].peer_url.clone(), ours.certificate());
+    let url = setups[0].peer_url.clone();
+    let ca = ours.certificate();
     let elsewhere = Says { names: "IP:127.0.0.9", ..Says::named("member") };
     for (who, pair, may) in [
         ("a member", Some(ours.issue("good", Says::named("member"))?), true),
@@ -199,7 +201,8 @@ fn join() -> Result<()> {
 
 fn change() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let (first, second) = (Authority::new(&dir.path().join("first"))?, Authority::new(&dir.path().join("second"))?);
+    let first = Authority::new(&dir.path().join("first"))?;
+    let second = Authority::new(&dir.path().join("second"))?;
     let both = dir.path().join("both.pem");
     std::fs::write(&both, [std::fs::read(first.certificate())?, std::fs::read(second.certificate())?].concat())?;
     let mut setups = Cluster::over_tls(Cluster::setups(&Program::under_test()?, dir.path(), 3, &QUICK)?);
@@ -214,7 +217,8 @@ fn change() -> Result<()> {
         key: dir.path().join(format!("{name}.key.pem")),
     };
     let dress = |authority: &Authority, name: &str| -> Result<()> {
-        let (made, pair) = (authority.issue(&format!("of-{name}"), Says::named("member"))?, pair_of(name));
+        let made = authority.issue(&format!("of-{name}"), Says::named("member"))?;
+        let pair = pair_of(name);
         place(&made.cert, &pair.cert)?;
         place(&made.key, &pair.key)
     };
@@ -225,7 +229,8 @@ fn change() -> Result<()> {
     }
     let mut three = Cluster::of(&Program::under_test()?, &setups)?;
     three.etcdctl_ok(0, &["put", "a", "first"])?;
-    let (old, new) = (first.issue("old", Says::named("member"))?, second.issue("new", Says::named("member"))?);
+    let old = first.issue("old", Says::named("member"))?;
+    let new = second.issue("new", Says::named("member"))?;
     let url = setups[1].peer_url.clone();
     ensure!(knock(&url, &first.certificate(), Some(&old))?.is_some(), "at first");
     ensure!(knock(&url, &first.certificate(), Some(&new))?.is_none(), "of the second authority, too early");
@@ -383,7 +388,8 @@ fn certificate_is_no_login() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let ours = Authority::new(&dir.path().join("ours"))?;
     let ca = ours.certificate();
-    let (server, root) = (ours.issue("server", Says::named("server"))?, ours.issue("root", Says::named("root"))?);
+    let server = ours.issue("server", Says::named("server"))?;
+    let root = ours.issue("root", Says::named("root"))?;
     for (required, words) in [(true, "root"), (false, "user name is empty")] {
         let place = dir.path().join(format!("{required}"));
         std::fs::create_dir_all(&place)?;

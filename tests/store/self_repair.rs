@@ -134,7 +134,8 @@ fn write_keys(member: &Store) -> Result<()> {
 /// Flips a bit inside of every copy of `wanted` in a file. Returns whether there was one.
 fn flip(file: &Path, wanted: &[u8]) -> Result<bool> {
     let bytes = fs::read(file)?;
-    let (mut at, mut found) = (0, false);
+    let mut at = 0;
+    let mut found = false;
     while let Some(next) = bytes[at..].windows(wanted.len()).position(|window| window == wanted) {
         let place = at + next + wanted.len() / 2;
         fs::OpenOptions::new().write(true).open(file)?.write_all_at(&[bytes[place] ^ 4], place as u64)?;
@@ -304,7 +305,8 @@ fn not_rebuilt() -> Result<()> {
     ensure!(set_aside(&alone.setup.data)?.is_empty());
     // One of three, with another one away: the last one can't agree to anything by itself.
     let mut three = Cluster::start(&Program::under_test()?, dir.path(), 3, &QUICK)?;
-    let (damaged, away) = (1, 2);
+    let damaged = 1;
+    let away = 2;
     write_keys(&three.members[damaged])?;
     three.members[away].kill9()?;
     three.members[damaged].kill9()?;

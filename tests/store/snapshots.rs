@@ -119,7 +119,9 @@ fn killed_restores() -> Result<()> {
     let calls = calls_of_a_restore(dir.path(), &saved)?;
     ensure!(calls > 20, "a restore in {calls} calls");
     let step = if std::env::var_os("EYRIE_LONG").is_some() { 1 } else { calls.div_ceil(SAMPLE) };
-    let (mut refused, mut unbegun, mut whole) = (0, 0, 0);
+    let mut refused = 0;
+    let mut unbegun = 0;
+    let mut whole = 0;
     for nth in (1..=calls).step_by(step as usize) {
         let here = dir.path().join(format!("kill-{nth}"));
         std::fs::create_dir(&here)?;
@@ -182,11 +184,13 @@ fn served(setup: &Setup, facts: &Facts) -> Result<()> {
 
 fn adopted() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let (upstream, ours) = (Program::upstream()?, Program::under_test()?);
+    let upstream = Program::upstream()?;
+    let ours = Program::under_test()?;
     let old = Setup::new(&upstream, dir.path())?;
     let mut store = old.start()?;
     fill(&store)?;
-    let (facts, members) = (Facts::of(&store)?, ids(&store)?);
+    let facts = Facts::of(&store)?;
+    let members = ids(&store)?;
     let running = utl(&ours, &["migrate", "--from", text(&old.data)?, "--data-dir", text(&dir.path().join("early"))?])?;
     ensure!(!running.status.success(), "adopted from a running etcd");
     ensure!(!dir.path().join("early").exists(), "something was written");
@@ -264,7 +268,8 @@ fn fill(store: &Store) -> Result<()> {
         leases.push(granted.split(' ').nth(1).context("a lease's id")?.to_owned());
     }
     for n in 0..40 {
-        let (key, value) = (format!("key{}", n % 25), format!("value {n}"));
+        let key = format!("key{}", n % 25);
+        let value = format!("value {n}");
         match n % 4 {
             0 => store.etcdctl_ok(&["put", &key, &value, "--lease", &leases[n % 2]])?,
             _ => store.etcdctl_ok(&["put", &key, &value])?,

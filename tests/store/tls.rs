@@ -47,7 +47,8 @@ fn certificates_change_without_a_restart() -> Verdict {
 fn one_port_serves_clients_with_and_without_tls_if_it_is_listed_twice() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let setup = Setup::new(&Program::under_test()?, dir.path())?;
-    let (plain, secure) = (format!("http://{}", setup.endpoint()), format!("https://{}", setup.endpoint()));
+    let plain = format!("http://{}", setup.endpoint());
+    let secure = format!("https://{}", setup.endpoint());
     let store = setup.flags(&["--auto-tls", &format!("--listen-client-urls={plain},{secure}")]).start()?;
 
     store.etcdctl_ok(&["put", "a", "1"])?;
@@ -175,7 +176,8 @@ fn clients() -> Result<()> {
     let list = dir.path().join("list.pem");
     authority.revocation_list(&list)?;
     // etcd 3.7 reads only this encoding
-    let (pem, list) = (list, dir.path().join("list.der"));
+    let pem = list;
+    let list = dir.path().join("list.der");
     ensure!(
         Command::new("openssl")
             .args(["crl", "-outform", "DER", "-in", text(&pem), "-out", text(&list)])
@@ -265,7 +267,8 @@ fn versions() -> Result<()> {
 
 fn changes() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let (first, second) = (Authority::new(&dir.path().join("first"))?, Authority::new(&dir.path().join("second"))?);
+    let first = Authority::new(&dir.path().join("first"))?;
+    let second = Authority::new(&dir.path().join("second"))?;
     let [cert, key, ca, list] = ["cert.pem", "key.pem", "ca.pem", "list.pem"].map(|name| dir.path().join(name));
     let place = |from: &Path, to: &Path| -> Result<()> {
         let next = to.with_extension("next");
@@ -281,7 +284,8 @@ fn changes() -> Result<()> {
     let flags = [&flags[..], &[text(&ca), "--client-crl-file", text(&list)]].concat();
     let program = Program::under_test()?;
     let member = Member::start(&program, &dir.path().join("member"), &flags)?;
-    let (old, other) = (first.issue("old", Says::named("old"))?, first.issue("other", Says::named("other"))?);
+    let old = first.issue("old", Says::named("old"))?;
+    let other = first.issue("other", Says::named("other"))?;
     let new = second.issue("new", Says::named("new"))?;
     let admits = |trusts: &Authority, pair: &Pair| member.admits(&program, &trusts.certificate(), Some(pair));
     let refuses = |trusts: &Authority, pair: &Pair| member.refuses(&program, &trusts.certificate(), Some(pair));
@@ -341,7 +345,8 @@ fn automatic() -> Result<()> {
 fn unusable() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let authority = Authority::new(&dir.path().join("ours"))?;
-    let (server, other) = (authority.issue("server", Says::named("a"))?, authority.issue("other", Says::named("b"))?);
+    let server = authority.issue("server", Says::named("a"))?;
+    let other = authority.issue("other", Says::named("b"))?;
     let prose = dir.path().join("prose.pem");
     std::fs::write(&prose, "no certificate")?;
     let nowhere = dir.path().join("nowhere.pem");

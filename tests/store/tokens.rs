@@ -54,7 +54,8 @@ fn a_member_that_catches_up_by_snapshot_rejects_ended_tokens() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let mut cluster = Cluster::start(&Program::under_test()?, dir.path(), 3, &CLUSTER_FLAGS)?;
     let leader = cluster.leader()?;
-    let (store, paused) = (&cluster.members[leader], &cluster.members[(leader + 1) % 3]);
+    let store = &cluster.members[leader];
+    let paused = &cluster.members[(leader + 1) % 3];
     let root = enable_auth(store, &[])?;
     assert_eq!(token_error(paused, &root, "root")?, None);
 

@@ -86,7 +86,9 @@ fn a_member_on_an_old_copy_of_its_volume_is_replaced() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let mut cluster = Cluster::start(&Program::under_test()?, dir.path(), 3, &[])?;
     cluster.move_leader_to(0)?;
-    let (data, copy, id) = (cluster.members[2].setup.data.clone(), dir.path().join("copy"), cluster.id(2)?);
+    let data = cluster.members[2].setup.data.clone();
+    let copy = dir.path().join("copy");
+    let id = cluster.id(2)?;
     cluster.members[2].stop()?;
     ensure!(Command::new("cp").arg("-a").arg(&data).arg(&copy).status()?.success());
     cluster.members[2].restart()?;
@@ -109,7 +111,8 @@ fn a_member_on_an_old_copy_of_its_volume_is_replaced() -> Result<()> {
 fn a_member_with_writes_that_its_leader_has_lost_stops_and_keeps_them() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let mut cluster = Cluster::start(&Program::under_test()?, dir.path(), 3, &[])?;
-    let (data, copy) = (cluster.members[1].setup.data.clone(), dir.path().join("copy"));
+    let data = cluster.members[1].setup.data.clone();
+    let copy = dir.path().join("copy");
     cluster.members[1..].iter_mut().try_for_each(Store::kill9)?;
     ensure!(Command::new("cp").arg("-a").arg(&data).arg(&copy).status()?.success());
     cluster.members[1].restart()?;
@@ -306,7 +309,8 @@ fn a_leader_that_holds_back_still_lets_leases_expire() -> Result<()> {
 
     // only the first member of the new cluster has an address of the old one
     let mut setups = Cluster::setups(&program, &dir.path().join("own"), 3, &[])?;
-    let (free_url, taken) = (setups[0].peer_url.clone(), &old.members[0].setup);
+    let free_url = setups[0].peer_url.clone();
+    let taken = &old.members[0].setup;
     (setups[0].peer_url, setups[0].peer_port) = (taken.peer_url.clone(), taken.peer_port);
     setups
         .iter_mut()

@@ -44,7 +44,8 @@ fn same(peer: Peer) -> Result<()> {
     let received = |name: &str, utl: &[OsString]| hold(peer, &lines, utl, &place(dir.path(), name, &files)?);
     let right = received("upstream", &upstream.utl)?;
     let other = received("ours", &by_name)?;
-    let (mut found, mut seen) = (Vec::new(), BTreeMap::new());
+    let mut found = Vec::new();
+    let mut seen = BTreeMap::new();
     for ((line, right), other) in lines.iter().zip(&right).zip(&other) {
         let nth = seen.entry(line).and_modify(|n| *n += 1).or_insert(1);
         found.extend(Difference::between(format!("utl commands.txt #{nth} {line}"), right, other));

@@ -33,7 +33,8 @@ impl Writer {
         let callers = members.iter().map(Caller::new).collect::<Result<Vec<_>>>()?;
         let is_stopped = Arc::new(AtomicBool::new(false));
         let count = Arc::new(AtomicUsize::new(0));
-        let (stop, counter) = (is_stopped.clone(), count.clone());
+        let stop = is_stopped.clone();
+        let counter = count.clone();
 
         let thread = std::thread::spawn(move || {
             let mut acknowledged = Vec::new();

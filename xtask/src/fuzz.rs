@@ -27,7 +27,10 @@ const EXIT_DAMAGED: i32 = 74;
 /// # Errors
 /// If a target finds a bug or does not build.
 pub(crate) fn main(args: &[String]) -> Result<()> {
-    let (mut names, mut seconds, mut seed, mut replay) = (Vec::new(), 5, 1, None);
+    let mut names = Vec::new();
+    let mut seconds = 5;
+    let mut seed = 1;
+    let mut replay = None;
     let mut args = args.iter();
     while let Some(arg) = args.next() {
         let mut value = || args.next().with_context(|| format!("fuzz: {arg} needs a value\n\n{USAGE}"));

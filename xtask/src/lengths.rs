@@ -54,7 +54,8 @@ fn violations_of(name: &str, text: &str) -> Vec<String> {
             && count_code(function) > FUNCTION_LINES_MAX
             && !has_reason(function)
         {
-            let (line, len) = (start + 1, count_code(function));
+            let line = start + 1;
+            let len = count_code(function);
             violations.push(format!("{name}:{line}: a function of {len} lines, the limit is {FUNCTION_LINES_MAX}"));
         }
     }

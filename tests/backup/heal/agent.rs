@@ -88,7 +88,8 @@ fn the_agent_does_not_fill_an_empty_bucket() -> Result<()> {
 
 impl<'m> Agent<'m> {
     fn start(milvus: &'m SmallMilvus, may_heal: bool) -> Result<Self> {
-        let (port, notices) = (ports::free()?, milvus.path("notices"));
+        let port = ports::free()?;
+        let notices = milvus.path("notices");
         milvus.configure(&format!(
             "console: {{enabled: false}}\nagent: {{listen: '127.0.0.1:{port}', bucket: '* * * * * *', heal: {may_heal}, \
              notify: [{{command: [sh, -c, 'cat >> {}']}}]}}",

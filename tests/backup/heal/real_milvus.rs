@@ -72,11 +72,15 @@ fn writes_compactions_and_fast_garbage_collection_raise_no_finding() -> Result<(
     let mut deployment = Deployment::start(settings)?;
     deployment.machine.run("echo \"agent: {bucket: '*/5 * * * * *'}\" >> eyrie.yaml")?;
     deployment.machine.backup = Some(deployment.machine.start("backup.log", "eyrie agent --config eyrie.yaml")?);
-    let (python, script) = (peers::milvus_python()?, source_dir().join("python/milvus_heal.py"));
+    let python = peers::milvus_python()?;
+    let script = source_dir().join("python/milvus_heal.py");
     let churn = format!("'{}' -B -W ignore '{}' 127.0.0.1:19530 churn", python.display(), script.display());
     let mut churn = deployment.machine.start("churn.log", &churn)?;
 
-    let (began, mut checks, mut seen, mut collected) = (Instant::now(), 0, BTreeSet::new(), 0);
+    let began = Instant::now();
+    let mut checks = 0;
+    let mut seen = BTreeSet::new();
+    let mut collected = 0;
     while began.elapsed() < duration || collected == 0 {
         ensure!(churn.is_running() && began.elapsed() < duration + Duration::from_secs(180), "{}", churn.output());
         let report = deployment.doctor("--bucket /var/lib/milvus/objects")?;

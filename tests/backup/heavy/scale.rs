@@ -106,7 +106,9 @@ impl<'a> Scene<'a> {
         ];
         eyrie.environment(settings.map(|(name, value)| (name.into(), value.into())).into());
 
-        let (agent_port, console_port, folder) = (ports::free()?, ports::free()?, dir.display());
+        let agent_port = ports::free()?;
+        let console_port = ports::free()?;
+        let folder = dir.display();
         let config = format!(
             "source: {{ endpoints: [{store}] }}
 milvus: {{ bucket: \"s3://milvus\" }}
@@ -124,7 +126,8 @@ console: {{ listen: \"127.0.0.1:{console_port}\", admin-token: !env TOKEN }}
         let words: Vec<&str> = line.split_whitespace().collect();
         let began = self.begin()?;
         let mut running = self.spawn(self.eyrie.command(&words)?)?;
-        let (mut megabytes, mut status) = (0, None);
+        let mut megabytes = 0;
+        let mut status = None;
         wait_until(self.time_limit(), || {
             megabytes = running.peak_megabytes().unwrap_or(megabytes);
             status = running.0.try_wait().ok().flatten();
@@ -235,7 +238,8 @@ console: {{ listen: \"127.0.0.1:{console_port}\", admin-token: !env TOKEN }}
     }
 
     fn print(&self, what: &str, began: &Began, megabytes: u64) -> Result<Cost> {
-        let (objects, seconds) = (self.milvus.objects(), began.at.elapsed().as_secs_f64());
+        let objects = self.milvus.objects();
+        let seconds = began.at.elapsed().as_secs_f64();
         let requests = self.milvus.requests() - began.requests;
         let (read, written) = began.archive.read_and_written(&COUNTED_FOLDERS)?;
         println!(

@@ -187,7 +187,8 @@ impl Deployment {
     fn restart_milvus(&mut self) -> Result<()> {
         self.milvus = None;
         let storage = if self.minio.is_some() { Storage::At(minio::PORT, BUCKET) } else { Storage::Folder };
-        let (dir, place) = (self.machine.path("milvus"), &self.machine.place);
+        let dir = self.machine.path("milvus");
+        let place = &self.machine.place;
         self.milvus = Some(Milvus::start_tuned(&dir, place, ENDPOINT, storage, &self.variables)?);
         Ok(())
     }
@@ -197,8 +198,10 @@ impl Deployment {
             Some(minio) => format!("{}/{BUCKET}", minio.endpoint()),
             None => self.machine.path("").display().to_string(),
         };
-        let (python, script) = (peers::milvus_python()?, source_dir().join("python/milvus_busy.py"));
-        let (python, script) = (python.display(), script.display());
+        let python = peers::milvus_python()?;
+        let script = source_dir().join("python/milvus_busy.py");
+        let python = python.display();
+        let script = script.display();
         Ok(format!("'{python}' -B -W ignore '{script}' 127.0.0.1:19530 write journal {seed} '{imports}'"))
     }
 

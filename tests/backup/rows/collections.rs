@@ -27,7 +27,8 @@ fn fields_of_newer_releases_are_written_as_arrow_reads_them() -> Result<()> {
     let packed = |values: &[u8]| Message::default().bytes(1, values);
     let texts = |values: [&[u8]; 3]| values.into_iter().fold(Message::default(), |array, one| array.bytes(1, one));
     let vectors = |kind, content: Vec<u8>| Message::default().bytes(4, nest(kind, content));
-    let (sparse, doubles) = ([7, 0, 0, 0, 0, 0, 128, 63], [0.5f64, 0.0, 2.0].map(f64::to_le_bytes).concat());
+    let sparse = [7, 0, 0, 0, 0, 0, 128, 63];
+    let doubles = [0.5f64, 0.0, 2.0].map(f64::to_le_bytes).concat();
 
     // data type, whether it is nullable, the column, and what Arrow reads
     let fields = [
@@ -44,7 +45,8 @@ fn fields_of_newer_releases_are_written_as_arrow_reads_them() -> Result<()> {
         (103, false, vectors(5, vec![6, 5, 4, 3, 2, 1]), json!(["fixed_size_binary[2]", "0605", "0403", "0201"])),
         (104, false, vectors(6, texts([&sparse, b"", b""]).0), json!(["binary", "070000000000803f", "", ""])),
     ];
-    let (mut columns, mut expected) = (Vec::new(), Vec::new());
+    let mut columns = Vec::new();
+    let mut expected = Vec::new();
     for (id, (data_type, is_nullable, column, values)) in (101..).zip(fields) {
         let dimension = Message::default().bytes(1, "dim").bytes(2, "1").0;
         put_field(&queue, id, data_type, |field| field.bytes(6, dimension).number(15, is_nullable.into()))?;
@@ -240,7 +242,8 @@ fn insert(queue: &mut SmallQueue, partition: u64, keys: &[u8], mut columns: Vec<
 }
 
 fn delete(queue: &mut SmallQueue, partition: u64, key: u8) -> Result<()> {
-    let (times, keys) = (encode_now()?, nest(1, nest(1, vec![key])));
+    let times = encode_now()?;
+    let keys = nest(1, nest(1, vec![key]));
     queue.append(DELETE, |request| request.number(7, 1).number(8, partition).bytes(10, times).bytes(12, keys)).map(drop)
 }
 

@@ -59,7 +59,8 @@ fn writes_after_the_deletion_of_the_keys_are_restored_or_warned_of() -> Result<(
     let after = queue.insert(4)?;
     queue.lose_store()?;
 
-    let (folder, hidden) = (queue.milvus.path("rdb_data"), queue.milvus.path("hidden"));
+    let folder = queue.milvus.path("rdb_data");
+    let hidden = queue.milvus.path("hidden");
     std::fs::rename(&folder, &hidden)?;
     let plan = queue.milvus.backup_ok("recover --dry-run")?;
     assert_says!(plan, "later_writes_are_named");

@@ -101,9 +101,11 @@ fn an_idle_milvus_costs_three_files_a_minute_and_its_next_writes_are_restored() 
         Ok(listed.lines().count())
     };
     std::thread::sleep(Duration::from_secs(35));
-    let (files, segments) = (count("")?, count("tail")?);
+    let files = count("")?;
+    let segments = count("tail")?;
     std::thread::sleep(Duration::from_secs(60));
-    let (files, merges) = (count("")? - files, count("tail")? - segments);
+    let files = count("")? - files;
+    let merges = count("tail")? - segments;
     println!("{files} files in a minute; {}", deployment.check()?);
     // a merge, every ten minutes, has a file and a record
     ensure!(merges <= 1 && (1..=3).contains(&(files - 2 * merges)), "{files} files, {merges} of them in tail/");
@@ -197,7 +199,8 @@ impl Deployment {
 
     fn restart_milvus(&mut self) -> Result<()> {
         self.milvus = None;
-        let (dir, variables) = (self.machine.path("milvus"), Vec::from_iter(self.variables.iter().map(String::as_str)));
+        let dir = self.machine.path("milvus");
+        let variables = Vec::from_iter(self.variables.iter().map(String::as_str));
         self.milvus = Some(Milvus::start_tuned(&dir, &self.machine.place, ENDPOINT, Storage::Folder, &variables)?);
         Ok(())
     }
@@ -329,7 +332,8 @@ impl Deployment {
     }
 
     fn command_line(&self, address: &str, verb: &str) -> Result<String> {
-        let (python, script) = (peers::milvus_python()?, source_dir().join("python/milvus_journal.py"));
+        let python = peers::milvus_python()?;
+        let script = source_dir().join("python/milvus_journal.py");
         let journal = self.machine.path("journal");
         Ok(format!(
             "'{}' -B -W ignore '{}' {address} {verb} '{}'",
@@ -342,7 +346,8 @@ impl Deployment {
 
 /// Whole seconds, one from each of `count` equal parts of a period.
 fn random_times(from_ms: u64, to_ms: u64, count: u64) -> Vec<u64> {
-    let (from_secs, part_secs) = (from_ms / 1000 + 1, ((to_ms - from_ms) / 1000 / count).max(1));
+    let from_secs = from_ms / 1000 + 1;
+    let part_secs = ((to_ms - from_ms) / 1000 / count).max(1);
     let mut rng = Rng::from_env();
     (0..count).map(|part| (from_secs + part * part_secs + rng.below(part_secs)) * 1000).collect()
 }

@@ -81,6 +81,7 @@ fn configure(queue: &SmallQueue) -> Result<()> {
 
 /// The settings for encryption and for the replica.
 fn more(queue: &SmallQueue) -> Result<String> {
-    let (recipient, replica) = (fs::read_to_string(queue.milvus.path("recipient"))?, queue.milvus.path("replica"));
+    let recipient = fs::read_to_string(queue.milvus.path("recipient"))?;
+    let replica = queue.milvus.path("replica");
     Ok(format!("recipients: [{recipient}]\nreplicas: [{{name: far, archive: {}}}]", replica.display()))
 }

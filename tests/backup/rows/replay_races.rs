@@ -75,7 +75,9 @@ fn check_agrees_with_the_rows_after_a_hundred_crashes() -> Result<()> {
 /// Prints how often the race occurs. A deployment with wrong rows is replaced.
 fn repeat(name: &str, while_stopped: fn(&mut Deployment) -> Result<()>) -> Result<()> {
     let rounds = std::env::var("EYRIE_SEEDS").map_or(Ok(ROUNDS), |count| count.parse())?;
-    let (mut deployment, mut restarted, mut wrong) = (Deployment::start()?, 0, 0);
+    let mut deployment = Deployment::start()?;
+    let mut restarted = 0;
+    let mut wrong = 0;
     for round in 1..=rounds {
         deployment.insert_and_kill()?;
         while_stopped(&mut deployment)?;
@@ -122,7 +124,8 @@ impl Deployment {
     fn start_milvus(&mut self, endpoint: &str) -> Result<()> {
         let mut variables = vec![format!("DATANODE_SEGMENT_SYNCPERIOD={}", SYNC_PERIOD.as_secs())];
         variables.extend(self.broker.iter().flat_map(RunningBroker::list_variables));
-        let (dir, variables) = (self.machine.path("milvus"), Vec::from_iter(variables.iter().map(String::as_str)));
+        let dir = self.machine.path("milvus");
+        let variables = Vec::from_iter(variables.iter().map(String::as_str));
         self.milvus = Some(Milvus::start_tuned(&dir, &self.machine.place, endpoint, Storage::Folder, &variables)?);
         Ok(())
     }

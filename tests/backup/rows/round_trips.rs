@@ -65,7 +65,8 @@ fn write_for_long(queue: &mut SmallQueue) -> Result<Vec<String>> {
     let config = queue.milvus.path("eyrie.yaml").display().to_string();
     let mut tail = queue.milvus.eyrie.tail(&["tail", "--config", &config])?;
 
-    let (mut writes, mut last_write_ms) = (Vec::new(), 0);
+    let mut writes = Vec::new();
+    let mut last_write_ms = 0;
     while paths_below(&queue.milvus.path("archive/catalog"))?.len() < RECORDS {
         let is_large = writes.len().is_multiple_of(LARGE_ROW_EVERY) && writes.len() < LARGE_ROWS * LARGE_ROW_EVERY;
         writes.push(if is_large { queue.insert_large(LARGE_ROW_LEN)? } else { queue.insert(1)? });

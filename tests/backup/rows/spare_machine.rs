@@ -52,7 +52,8 @@ fn targets_that_include_the_bucket_or_the_queue_of_production_are_refused() -> R
 fn the_bucket_of_production_is_recognized_however_it_is_named() -> Result<()> {
     let mut scene = Scene::unpack("2.6.3-rocksmq", true)?;
     // without an endpoint, the bucket would follow the variable
-    let (file, bucket) = (scene.machine.path("eyrie.yaml"), "{url: s3://a-bucket, endpoint: 'http://127.0.0.1:9000'}");
+    let file = scene.machine.path("eyrie.yaml");
+    let bucket = "{url: s3://a-bucket, endpoint: 'http://127.0.0.1:9000'}";
     std::fs::write(&file, std::fs::read_to_string(&file)?.replace("'s3://a-bucket'", bucket))?;
     scene.put_revisions("before")?;
     scene.put_revisions("from")?;

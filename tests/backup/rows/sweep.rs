@@ -70,7 +70,8 @@ fn content_of(name: &str, bytes: &[u8], is_deleted: bool) -> Loss {
 impl Scene {
     fn prepare() -> Result<Self> {
         let queue = SmallQueue::start("")?;
-        let (recipient, replica) = (keygen(&queue.milvus)?, queue.milvus.path("replica").display().to_string());
+        let recipient = keygen(&queue.milvus)?;
+        let replica = queue.milvus.path("replica").display().to_string();
         queue.configure(
             "rdb_data",
             &format!("recipients: [{recipient}]\nreplicas: [{{name: far, archive: {replica}}}]"),
@@ -93,7 +94,8 @@ impl Scene {
     }
 
     fn fill_until_checkpoint(&mut self, folder: &str, flags: &str) -> Result<()> {
-        let (milvus, root) = (&self.queue.milvus, self.queue.milvus.path(folder));
+        let milvus = &self.queue.milvus;
+        let root = self.queue.milvus.path(folder);
         let before = files(&root)?;
         while !root.join("checkpoint").exists() {
             milvus.backup_ok(&format!("verify --record {flags}"))?;
@@ -123,7 +125,8 @@ impl Scene {
             changed[bytes.len() / 2] ^= 1;
             for is_deleted in [false, true] {
                 if is_deleted { fs::remove_file(root.join(name)) } else { fs::write(root.join(name), &changed) }?;
-                let ((loss, said), most) = (self.restore(flags)?, allowed(name, bytes, is_deleted));
+                let (loss, said) = self.restore(flags)?;
+                let most = allowed(name, bytes, is_deleted);
                 if loss.revisions > most.revisions || loss.objects > most.objects || loss.inserts > most.inserts {
                     faults.push(format!("{folder}/{name}, deleted: {is_deleted}: {loss:?}\n{said}"));
                 }
@@ -149,7 +152,8 @@ impl Scene {
         let outcome =
             milvus.backup(&format!("restore -w json --identity key {} {flags}", self.queue.targets("new")))?;
         let last: Value = serde_json::from_str(outcome.stdout.lines().last().unwrap_or("null"))?;
-        let (done, code) = (&last["done"], outcome.code);
+        let done = &last["done"];
+        let code = outcome.code;
         let said = format!("  exit code {code}: {} {} {}", last["error"], done["lost"], done["warnings"]);
 
         let writes = if milvus.path("new-queue").exists() { self.queue.read_writes("new-queue")? } else { Vec::new() };

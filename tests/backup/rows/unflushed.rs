@@ -53,7 +53,8 @@ fn back_up_and_open(inserts: u64) -> Result<()> {
     let addresses = ["--listen-etcd", "127.0.0.1:0", "--listen-s3", "127.0.0.1:0"];
     let mut open = milvus.eyrie.tail(&[&command[..], &addresses[..]].concat())?;
     open.wait("opened", |_| true)?;
-    let (round_trips, peak_megabytes) = (relay.take_round_trips(), open.read_peak_memory_bytes()? / 1_000_000);
+    let round_trips = relay.take_round_trips();
+    let peak_megabytes = open.read_peak_memory_bytes()? / 1_000_000;
 
     let mut rebuilt_len = 0;
     for file in fs::read_dir(milvus.path("opened/bucket/blobs"))? {

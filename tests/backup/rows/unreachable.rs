@@ -170,7 +170,8 @@ impl<'a> Cell<'a> {
             let ended = self.run_unprivileged(line);
             self.set_folder_mode(0o700)?;
 
-            let ((code, text), after) = (ended?, self.read_everything()?);
+            let (code, text) = ended?;
+            let after = self.read_everything()?;
             let changed = before.keys().chain(after.keys()).find(|name| before.get(*name) != after.get(*name));
             ensure!(changed.is_none(), "`{line}` has changed {changed:?}:\n{text}");
             ensure!(code == Some(2), "`{line}` ended with {code:?}:\n{text}");

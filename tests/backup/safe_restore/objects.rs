@@ -189,7 +189,8 @@ fn start_milvus_is_printed_only_when_its_objects_are_there() -> Result<()> {
 /// etcd restores a cluster with its old ID, so the backup could not tell that from an outage.
 #[test]
 fn the_revision_of_a_snapshot_is_raised_only_for_milvus() -> Result<()> {
-    let (mut milvus, utl) = (archived_milvus()?, Program::under_test()?.utl);
+    let mut milvus = archived_milvus()?;
+    let utl = Program::under_test()?.utl;
     for (name, flags, is_raised) in [("plain", "", false), ("for-milvus", "--for-milvus", true)] {
         milvus.backup_ok(&format!("restore --to etcd-snapshot {name}.db {flags}"))?;
         let mut restore = Command::new(&utl[0]);

@@ -276,7 +276,8 @@ fn heavy_the_scripts_are_formatted_and_have_the_types_of_the_api() -> Result<()>
     let script = "prettier --print-width 120 --check \"$1/web\" \"$2\"; cp -r \"$1/web/.\" .
         openapi-typescript \"$1/openapi.yaml\" --output openapi.d.ts
         tsc --noEmit --strict --checkJs --noUnusedLocals --target es2023 --module preserve types.d.ts *.js pages/*.js";
-    let (dir, tools) = (tempfile::tempdir()?, peers::browser_tools()?.join("node_modules/.bin"));
+    let dir = tempfile::tempdir()?;
+    let tools = peers::browser_tools()?.join("node_modules/.bin");
     let mut shell = Command::new("sh");
     shell.args(["-ec", script, "sh"]).args(["../crates/backup/console", "browser"].map(|path| source_dir().join(path)));
     output(shell.current_dir(dir.path()).env("PATH", format!("{}:{}", tools.display(), std::env::var("PATH")?)), 0)

@@ -119,7 +119,8 @@ fn heavy_kills_lose_no_write_and_the_promotion_continues() -> Result<()> {
     let new = world.s3(&["a-bucket"])?;
     world.run("take")?;
     std::fs::write(world.path("slow.yaml"), "requests-per-sec: 20\nparallel: 2")?;
-    let (fast, slow) = ("--keep past --promote s3://a-bucket", "--promote-config slow.yaml");
+    let fast = "--keep past --promote s3://a-bucket";
+    let slow = "--promote-config slow.yaml";
     for millis in (0..120).step_by(6) {
         let _killed = world.start(&format!("open {fast} {slow}"))?;
         std::thread::sleep(Duration::from_millis(millis));

@@ -31,7 +31,8 @@ pub(crate) struct Running(pub(crate) Client);
 impl World {
     /// `settings` are further lines of `eyrie.yaml`; `{dir}` in them is its folder.
     pub(crate) fn new(settings: &str) -> Result<Self> {
-        let (dir, place) = (tempfile::tempdir()?, Place::apart()?);
+        let dir = tempfile::tempdir()?;
+        let place = Place::apart()?;
         let store = Setup { place: place.clone(), ..Setup::new(&Program::under_test()?, dir.path())? };
         let store = Setup { client_port: 3379, peer_port: 3380, ..store }.start()?;
         let mut backup = Backup::new(dir.path(), &place);
@@ -125,7 +126,8 @@ impl Running {
 /// Standard output and error of a command that must end with this code.
 pub(crate) fn output(command: &mut Command, code: i32) -> Result<(String, String)> {
     let out = bounded(command.stdout(Stdio::piped()).stderr(Stdio::piped()), PATIENCE)?;
-    let (said, error) = (String::from_utf8(out.stdout)?, String::from_utf8(out.stderr)?);
+    let said = String::from_utf8(out.stdout)?;
+    let error = String::from_utf8(out.stderr)?;
     ensure!(out.status.code() == Some(code), "{command:?}: {}\n{said}\n{error}", out.status);
     Ok((said, error))
 }

@@ -15,7 +15,8 @@ const STARVED: &str = "/bin/sleep 60; exit 9";
 
 #[test]
 fn a_run_from_a_hook_leaves_the_callers_repository_alone() -> Result<()> {
-    let (clone, cache) = (create_repository()?, tempfile::tempdir()?);
+    let clone = create_repository()?;
+    let cache = tempfile::tempdir()?;
     fs::write(clone.path().join("data"), "the only copy")?;
 
     let mut script = prepare_script(clone.path(), cache.path());
@@ -29,7 +30,8 @@ fn a_run_from_a_hook_leaves_the_callers_repository_alone() -> Result<()> {
 
 #[test]
 fn a_new_file_is_tested_although_git_hides_it() -> Result<()> {
-    let (clone, cache) = (create_repository()?, tempfile::tempdir()?);
+    let clone = create_repository()?;
+    let cache = tempfile::tempdir()?;
     git(clone.path(), &["config", "status.showUntrackedFiles", "no"])?;
     fs::write(clone.path().join("new.rs"), "")?;
 

@@ -186,7 +186,8 @@ impl World {
 
     /// Runs a command with this input, and ends it by Ctrl-C where it goes on.
     fn run(&self, words: &[&str], input: &str, goes_on: bool) -> Result<Output> {
-        let (out, err) = (self.dir.path().join("out"), self.dir.path().join("err"));
+        let out = self.dir.path().join("out");
+        let err = self.dir.path().join("err");
         std::fs::write(self.dir.path().join("in"), input)?;
         let mut command = self.command(words);
         command.stdin(std::fs::File::open(self.dir.path().join("in"))?);
@@ -214,7 +215,8 @@ impl World {
 }
 
 fn all() -> Result<()> {
-    let (dir, place) = (tempfile::tempdir()?, Place::apart()?);
+    let dir = tempfile::tempdir()?;
+    let place = Place::apart()?;
     let program = Program::under_test()?;
     let mut setup = Setup::new(&program, dir.path())?;
     (setup.place, setup.client_port) = (place.clone(), 2379);
@@ -236,7 +238,9 @@ fn all() -> Result<()> {
 
     let mut wrong = Vec::new();
     let mut known: BTreeSet<&str> = ELSEWHERE.into();
-    let (mut learner, mut lease, mut collection) = (String::new(), String::new(), String::new());
+    let mut learner = String::new();
+    let mut lease = String::new();
+    let mut collection = String::new();
     for line in COMMANDS.lines() {
         let (expected, line) = line.split_once(' ').context("a line of COMMANDS")?;
         let (line, input) = line.split_once(" < ").unwrap_or((line, ""));
@@ -258,7 +262,8 @@ fn all() -> Result<()> {
                 continue;
             }
         };
-        let (said, told) = (String::from_utf8_lossy(&out.stdout), String::from_utf8_lossy(&out.stderr));
+        let said = String::from_utf8_lossy(&out.stdout);
+        let told = String::from_utf8_lossy(&out.stderr);
         if !is_expected(expected, out.status, &said, &told) || told.contains("panicked") {
             wrong.push(format!("{filled}: {}\n{said}{told}", out.status));
         }

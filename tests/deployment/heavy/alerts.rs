@@ -179,7 +179,8 @@ fn alerts() -> Result<()> {
     let (store, agent) = pages(dir.path())?;
     // a member has this series only beside another store
     let store = store + "\neyrie_other_store{peer_url=\"http://other:2380\"} 0\n";
-    let (store, agent) = (Page::read(&store, "eyrie-store")?, Page::read(&agent, "eyrie-agent")?);
+    let store = Page::read(&store, "eyrie-store")?;
+    let agent = Page::read(&agent, "eyrie-agent")?;
     let mut wrong = String::new();
     for (file, page, cases) in [("store", &store, &STORE[..]), ("backup", &agent, &AGENT[..])] {
         let path = source_dir().join("../deploy").join(file).join("prometheus-alerts.yaml");
@@ -191,7 +192,8 @@ fn alerts() -> Result<()> {
         sorted.sort_unstable();
         ensure!(known == sorted, "each alert needs a case: {known:?}, {sorted:?}");
         let test = |expr: String, input: Vec<serde_json::Value>, expected: serde_json::Value, unit: &str| {
-            let (step, end) = (format!("1{unit}"), format!("{}{unit}", STEPS - 1));
+            let step = format!("1{unit}");
+            let end = format!("{}{unit}", STEPS - 1);
             let test = json!([{ "expr": expr, "eval_time": end, "exp_samples": expected }]);
             let tests = json!([{ "interval": step, "input_series": input, "promql_expr_test": test }]);
             json!({ "rule_files": [path], "evaluation_interval": step, "tests": tests })

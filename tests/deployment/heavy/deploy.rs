@@ -74,7 +74,8 @@ struct Surroundings {
 
 impl Surroundings {
     fn alone() -> Result<Surroundings> {
-        let (dir, place) = (tempfile::tempdir()?, Place::apart()?);
+        let dir = tempfile::tempdir()?;
+        let place = Place::apart()?;
         std::fs::set_permissions(dir.path(), Permissions::from_mode(0o755))?;
         let added = place.command("ip").args(["address", "add", OUTSIDE, "dev", "lo"]).status()?;
         ensure!(added.success(), "the network has no second address");
@@ -201,7 +202,8 @@ fn store_image() -> Result<()> {
     merged.apply_merge()?;
     let mut environment = Vec::new();
     for (name, value) in merged.as_mapping().context("an environment")? {
-        let (name, value) = (name.as_str().context("a name")?, value.as_str().context("a value")?);
+        let name = name.as_str().context("a name")?;
+        let value = value.as_str().context("a value")?;
         let value = if name == "ETCD_INITIAL_CLUSTER" { "etcd-0=http://etcd-0:2380" } else { value };
         environment.push((name.to_owned(), value.to_owned()));
     }
@@ -232,7 +234,8 @@ fn agent_of_compose() -> Result<()> {
     let service = &documents("backup/compose.yaml")?.remove(0)["services"]["eyrie-agent"];
     let mut environment = vec![cloud()];
     for (name, value) in service["environment"].as_mapping().context("an environment")? {
-        let (name, value) = (name.as_str().context("a name")?, value.as_str().context("a value")?);
+        let name = name.as_str().context("a name")?;
+        let value = value.as_str().context("a value")?;
         // ${NAME:?why} is the caller's
         let value = if value.starts_with("${") { "test" } else { value };
         environment.push((name.to_owned(), value.to_owned()));
@@ -270,7 +273,8 @@ fn pod(all: &Surroundings, pod_name: &str, documents: &[Value], spec: &Value) ->
     let security = &spec["securityContext"];
     let number =
         |name: &str| security[name].as_u64().and_then(|n| u32::try_from(n).ok()).with_context(|| name.to_owned());
-    let (user, group) = (number("runAsUser")?, number("runAsGroup")?);
+    let user = number("runAsUser")?;
+    let group = number("runAsGroup")?;
     let group_of_volumes = number("fsGroup")?;
     ensure!(group == group_of_volumes, "the process is not in the group of its volumes");
     let config = documents.iter().find_map(|one| one["data"]["eyrie.yaml"].as_str());

@@ -51,7 +51,8 @@ fn one_command_protects_a_real_milvus_with_an_embedded_etcd() -> Result<()> {
     wait_until(LIMIT, || has_rows().is_ok());
     has_rows()?;
 
-    let (logs, away) = (machine.path("milvus/objects/stats_log"), machine.path("milvus/away"));
+    let logs = machine.path("milvus/objects/stats_log");
+    let away = machine.path("milvus/away");
     std::fs::rename(&logs, &away)?;
     assert_says!(machine.backup(INIT, 1)?, "files_are_lost");
     std::fs::rename(&away, &logs)?;
@@ -89,10 +90,11 @@ fn a_pulsar_that_cannot_be_read_is_left_out_until_a_setting_is_stated() -> Resul
 
 #[test]
 fn the_agent_of_another_milvus_at_the_same_address_is_no_protection() -> Result<()> {
-    let (place, dir) = (Place::apart()?, tempfile::tempdir()?);
+    let place = Place::apart()?;
+    let dir = tempfile::tempdir()?;
     let store = Setup { place: place.clone(), ..Setup::new(&Program::under_test()?, dir.path())? }.start()?;
-    let (first, second) =
-        (create_empty_milvus(&store, &place, "first")?, create_empty_milvus(&store, &place, "second")?);
+    let first = create_empty_milvus(&store, &place, "first")?;
+    let second = create_empty_milvus(&store, &place, "second")?;
     let init = format!("{INIT} --no-queue --continue-archive");
 
     // The archive of the first Milvus is recent enough to pass `check` and the drill.

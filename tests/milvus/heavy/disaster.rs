@@ -91,7 +91,8 @@ fn disaster(source: &Program, on_s3: bool) -> Result<()> {
         servers = Some((milvus?, archive?));
     }
     let mut eyrie = Backup::new(dir.path(), &place);
-    let (mut storage, mut archive) = (Storage::Folder, format!("file://{}", dir.path().join("archive").display()));
+    let mut storage = Storage::Folder;
+    let mut archive = format!("file://{}", dir.path().join("archive").display());
     let mut bucket = format!("{{url: 'file://{}'}}", home.join("objects").display());
     if let Some((milvus_s3, archive_s3)) = &servers {
         archive_s3.bucket("archive")?;
@@ -212,7 +213,8 @@ impl Life {
         lives: bool,
     ) -> Result<()> {
         let rest = &self.rests[moment.rest];
-        let (data, home) = (new.join("store"), new.join("milvus"));
+        let data = new.join("store");
+        let home = new.join("milvus");
         let folder = format!("file://{}", home.join("objects").display());
         let settings = new.join("bucket.yaml");
         let mut args = vec!["restore", "--config", text(&self.config), "--at", &moment.at, "--data-dir", text(&data)];
@@ -250,7 +252,8 @@ impl Life {
         let restored = began.elapsed();
         let mut milvus = Milvus::start_on(&home, &self.place, &setup.endpoint(), storage)?;
         let state = milvus.session("state", "any")?;
-        let (restored, serves) = (restored.as_secs_f64(), began.elapsed().as_secs_f64());
+        let restored = restored.as_secs_f64();
+        let serves = began.elapsed().as_secs_f64();
         println!(
             "{} after {}: restored in {restored:.1} s, Milvus answers after {serves:.1} s: {state}",
             moment.at, rest.step
@@ -291,7 +294,8 @@ impl Life {
         let written = self.rests[moment.rest].from.at_ms >= ended;
         for window in windows {
             let ms = |field: &str| window[field].as_u64().with_context(|| format!("{field} of {window}"));
-            let (from, until) = (ms("from_ms")?, ms("until_ms")?);
+            let from = ms("from_ms")?;
+            let until = ms("until_ms")?;
             ensure!(from <= until && until <= moment.until_ms + CLOCK_STEP_MS, "{window}: it ends after {}", moment.at);
             ensure!(!written || from <= ended && until >= began, "{window}: rows of {began} to {ended} are lost, too");
         }

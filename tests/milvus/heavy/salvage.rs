@@ -97,7 +97,8 @@ fn every_row_is_restored_once_from_a_copy_of_an_s3_bucket() -> Verdict {
 }
 
 fn from_a_copy() -> Result<()> {
-    let (dir, place) = (tempfile::tempdir()?, Place::apart()?);
+    let dir = tempfile::tempdir()?;
+    let place = Place::apart()?;
     let s3 = Moto::start(dir.path(), &place, S3_PORT)?;
     ["milvus", "dead", "fresh"].iter().try_for_each(|bucket| s3.bucket(bucket))?;
     let old = World::begin(&place, Storage::At(S3_PORT, "milvus"))?;

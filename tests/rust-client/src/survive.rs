@@ -93,7 +93,8 @@ async fn watch(mut client: Client) {
                 Ok(Some(answer)) => {
                     for event in answer.events() {
                         let Some(kv) = event.kv() else { continue };
-                        let (key, value) = (kv.key_str().unwrap_or("?"), kv.value_str().unwrap_or("?"));
+                        let key = kv.key_str().unwrap_or("?");
+                        let value = kv.value_str().unwrap_or("?");
                         let value = if event.event_type() == EventType::Delete { "deleted" } else { value };
                         println!("event {} {key} {value}", kv.mod_revision());
                         next = kv.mod_revision() + 1;

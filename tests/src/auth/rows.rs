@@ -119,7 +119,9 @@ fn row<M: Message>(
         let (message, json) = make(number);
         Asked { message: message.encode_to_vec(), json }
     });
-    let (not_as_root, switches_off, takes_a_lease) = (false, false, false);
+    let not_as_root = false;
+    let switches_off = false;
+    let takes_a_lease = false;
     Row { name, path, route, need, upstream: Upstream::Same, make, not_as_root, switches_off, takes_a_lease }
 }
 
@@ -155,7 +157,8 @@ fn range(key: &str, end: &str, serializable: bool) -> (pb::RangeRequest, String)
         b64(key.as_bytes()),
         b64(end.as_bytes())
     );
-    let (key, range_end) = (key.to_owned().into(), end.to_owned().into());
+    let key = key.to_owned().into();
+    let range_end = end.to_owned().into();
     (pb::RangeRequest { key, range_end, serializable, ..Default::default() }, json)
 }
 
@@ -165,7 +168,8 @@ fn put(key: &str, lease: i64, prev_kv: bool) -> (pb::PutRequest, String) {
 }
 
 fn delete(key: &str, end: &str, prev_kv: bool) -> (pb::DeleteRangeRequest, String) {
-    let (k, e) = (b64(key.as_bytes()), b64(end.as_bytes()));
+    let k = b64(key.as_bytes());
+    let e = b64(end.as_bytes());
     let json = format!(r#"{{"key":"{k}","range_end":"{e}","prev_kv":{prev_kv}}}"#);
     (pb::DeleteRangeRequest { key: key.to_owned().into(), range_end: end.to_owned().into(), prev_kv }, json)
 }
@@ -237,7 +241,8 @@ fn txn(compared: Option<&str>, success: Vec<Both>, failure: Vec<Both>) -> (pb::T
         let (messages, json): (Vec<_>, Vec<_>) = ops.into_iter().map(|(message, json)| (op(message), json)).unzip();
         (messages, json.join(","))
     };
-    let ((success, success_json), (failure, failure_json)) = (branch(success), branch(failure));
+    let (success, success_json) = branch(success);
+    let (failure, failure_json) = branch(failure);
     let json = format!(
         r#"{{"compare":[{}],"success":[{success_json}],"failure":[{failure_json}]}}"#,
         compare_json.unwrap_or_default()
@@ -303,7 +308,8 @@ fn transactions() -> Vec<Row> {
 fn watch(key: &str, end: &str) -> (pb::WatchRequest, String) {
     let create =
         pb::WatchCreateRequest { key: key.to_owned().into(), range_end: end.to_owned().into(), ..Default::default() };
-    let (k, e) = (b64(key.as_bytes()), b64(end.as_bytes()));
+    let k = b64(key.as_bytes());
+    let e = b64(end.as_bytes());
     let json = format!(r#"{{"create_request":{{"key":"{k}","range_end":"{e}"}}}}"#);
     let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
     (pb::WatchRequest { request_union }, json)

@@ -106,14 +106,17 @@ fn entries(path: &Path) -> Result<Vec<(Difference, String)>> {
 
 /// The lines that differ, by the longest common subsequence.
 fn diff(right: &str, other: &str) -> Vec<String> {
-    let (a, b): (Vec<&str>, Vec<&str>) = (right.lines().collect(), other.lines().collect());
+    let a: Vec<&str> = right.lines().collect();
+    let b: Vec<&str> = other.lines().collect();
     let mut common = vec![vec![0u32; b.len() + 1]; a.len() + 1];
     for i in (0..a.len()).rev() {
         for j in (0..b.len()).rev() {
             common[i][j] = if a[i] == b[j] { common[i + 1][j + 1] + 1 } else { common[i + 1][j].max(common[i][j + 1]) };
         }
     }
-    let (mut i, mut j, mut lines) = (0, 0, Vec::new());
+    let mut i = 0;
+    let mut j = 0;
+    let mut lines = Vec::new();
     while i < a.len() || j < b.len() {
         if i < a.len() && j < b.len() && a[i] == b[j] {
             (i, j) = (i + 1, j + 1);

@@ -105,7 +105,8 @@ impl<'a> Talk<'a> {
         let mut command = self.command(call);
         command.stdin(File::open(&path)?).stdout(Stdio::piped()).stderr(Stdio::piped());
         let out = bounded(&mut command, COMMAND_LIMIT)?;
-        let (stdout, stderr) = (legible(&out.stdout), legible(&out.stderr));
+        let stdout = legible(&out.stdout);
+        let stderr = legible(&out.stderr);
         let end = match out.status.code() {
             Some(code) => format!("exit {code}"),
             None => format!("killed: {}", out.status),
@@ -142,7 +143,8 @@ impl<'a> Talk<'a> {
 
     fn finish(&mut self, name: &str, lines: usize) -> Result<(String, String)> {
         let Background { line, mut child } = self.background.remove(name).context("no such background command")?;
-        let (out, err) = (self.received(name, "out"), self.received(name, "err"));
+        let out = self.received(name, "out");
+        let err = self.received(name, "err");
         let is_http = line.starts_with("http ");
         let count = || {
             let stdout = read(&out);

@@ -86,7 +86,8 @@ fn fitting(elements: &[Element]) -> usize {
 }
 
 fn page(id: u64, kind: u16, elements: &[Element]) -> Vec<u8> {
-    let (mut heads, mut data) = (Vec::new(), Vec::new());
+    let mut heads = Vec::new();
+    let mut data = Vec::new();
     for (at, (flags, key, value)) in elements.iter().enumerate() {
         // counted from the element's own head
         let position = ((elements.len() - at) * ELEMENT_LEN + data.len()) as u32;
@@ -104,6 +105,7 @@ fn page(id: u64, kind: u16, elements: &[Element]) -> Vec<u8> {
 }
 
 fn header(id: u64, kind: u16, count: usize, overflow: usize) -> Vec<u8> {
-    let (count, overflow) = ((count as u16).to_le_bytes(), (overflow as u32).to_le_bytes());
+    let count = (count as u16).to_le_bytes();
+    let overflow = (overflow as u32).to_le_bytes();
     [&id.to_le_bytes()[..], &kind.to_le_bytes(), &count, &overflow].concat()
 }

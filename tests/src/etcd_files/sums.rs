@@ -27,14 +27,16 @@ pub(super) fn sha256(bytes: &[u8]) -> [u8; 32] {
         let mut words: Vec<u32> =
             block.chunks_exact(4).map(|word| u32::from_be_bytes([word[0], word[1], word[2], word[3]])).collect();
         for at in 16..64 {
-            let (a, b) = (words[at - 15], words[at - 2]);
+            let a = words[at - 15];
+            let b = words[at - 2];
             let a = a.rotate_right(7) ^ a.rotate_right(18) ^ a >> 3;
             let b = b.rotate_right(17) ^ b.rotate_right(19) ^ b >> 10;
             words.push(words[at - 16].wrapping_add(a).wrapping_add(words[at - 7]).wrapping_add(b));
         }
         let mut v = state.clone();
         for (word, constant) in words.iter().zip(&constants) {
-            let (a, e) = (v[0], v[4]);
+            let a = v[0];
+            let e = v[4];
             let first = (e.rotate_right(6) ^ e.rotate_right(11) ^ e.rotate_right(25))
                 .wrapping_add(e & v[5] ^ !e & v[6])
                 .wrapping_add(v[7])

@@ -186,7 +186,8 @@ fn slow_down_network(w: &World) {
 
 /// What clients ask arrives at the leader; what it answers does not come back.
 pub(super) fn lose_answers(w: &mut World) -> Result<()> {
-    let (leader, clients) = (w.leader()?, w.clients());
+    let leader = w.leader()?;
+    let clients = w.clients();
     w.net.rule(leader, clients, Rule::CUT);
     w.hold(900);
     w.net.heal();
@@ -263,7 +264,8 @@ pub(super) fn move_leader(w: &mut World) -> Result<()> {
 /// A member is lost with its disk; another takes its place under a new name.
 pub(super) fn replace_member(w: &mut World) -> Result<()> {
     let lost = w.follower()?;
-    let (through, id) = ((lost + 1) % 3, w.id(lost)?);
+    let through = (lost + 1) % 3;
+    let id = w.id(lost)?;
     w.kill(lost)?;
     w.remove(through, id)?;
     w.join(through, lost, "fresh")?;

@@ -105,7 +105,8 @@ impl World {
         let workload = Workload { seed, asks_progress: has_machines, lease_ttl_secs: LEASE_TTL_SECS };
         let recorder = Recorder::start(endpoints, runtime, workload);
         recorder.holders().wait_for_progress()?;
-        let (dir, program) = (dir.to_path_buf(), program.clone());
+        let dir = dir.to_path_buf();
+        let program = program.clone();
         Ok(World {
             net,
             members,
@@ -393,7 +394,8 @@ impl World {
 
     /// Waits until more calls have been answered: the cluster serves.
     pub fn goes_on(&self, calls: u64) -> Result<Duration> {
-        let (begun, before) = (Instant::now(), self.recorder.answered());
+        let begun = Instant::now();
+        let before = self.recorder.answered();
         while self.recorder.answered() < before + calls {
             if begun.elapsed() > SETTLE_LIMIT {
                 bail!("fewer than {calls} calls were answered in {SETTLE_LIMIT:?}");

@@ -28,7 +28,8 @@ fn right(seed: u64) -> History {
         let asked = now - dice.below(now - free_from[client]).min(400);
         let answered = now + 1 + dice.below(400);
         free_from[client] = answered;
-        let (key, value) = (dice.below(KEYS) as u16, step);
+        let key = dice.below(KEYS) as u16;
+        let value = step;
         let unknown = dice.below(20) == 0;
         let happens = !unknown || dice.below(2) == 0;
         let call = match dice.below(10) {
@@ -354,7 +355,8 @@ fn a_resumed_watch_that_begins_too_early_or_skips_is_noticed() {
     refused(16, "was asked for", |history| history.streams[2].from = history.ends[0].revision);
     refused(16, "not complete", |history| {
         let keyed = &mut history.streams[2];
-        let (first, last) = (keyed.responses[0].clone(), keyed.responses.len());
+        let first = keyed.responses[0].clone();
+        let last = keyed.responses.len();
         keyed.responses = keyed.responses.split_off(last / 2);
         keyed.responses.insert(0, Response { events: vec![], revision: 1, ..first });
     });

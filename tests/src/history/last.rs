@@ -23,7 +23,8 @@ pub struct End {
 /// Who holds something else.
 pub(super) fn check(ends: &[End], log: &Log) -> Result<()> {
     for end in ends {
-        let (newest, member) = (log.newest(), &end.member);
+        let newest = log.newest();
+        let member = &end.member;
         ensure!(end.revision == newest, "{member} is at revision {}, the watchers received {newest}", end.revision);
         let wanted = log.all_at(newest);
         ensure!(end.pairs == wanted, "{member} holds {:?}, the history leaves {wanted:?}", end.pairs);

@@ -196,7 +196,8 @@ impl Line {
 fn hint_explains(timed: &[Timed]) -> bool {
     let mut order: Vec<&Timed> = timed.iter().collect();
     order.sort_by_key(|one| one.hint);
-    let (mut now, mut latest_asked) = (None, 0);
+    let mut now = None;
+    let mut latest_asked = 0;
     order.into_iter().all(|one| {
         // Nothing may stand after something that was asked for when it was over.
         let in_time = one.over >= latest_asked;
@@ -224,7 +225,8 @@ fn explain(timed: &[Timed]) -> Result<(), Option<usize>> {
         if node.returns_at.is_some() {
             let next = timed[node.op].step.after(now);
             if let Some(next) = next {
-                let (word, bit) = (node.op / 64, 1 << (node.op % 64));
+                let word = node.op / 64;
+                let bit = 1 << (node.op % 64);
                 done[word] |= bit;
                 if known.insert((done.clone(), next)) {
                     path.push((at, now));

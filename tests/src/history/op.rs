@@ -100,7 +100,8 @@ impl Op {
 
     /// A line for people.
     pub fn describe(&self) -> String {
-        let (from, to) = (self.asked as f64 / 1e6, self.answered as f64 / 1e6);
+        let from = self.asked as f64 / 1e6;
+        let to = self.answered as f64 / 1e6;
         let how = if self.serializable { " (serializable)" } else { "" };
         format!("client {} at {from:.3}..{to:.3} ms: {:?}{how} -> {:?}", self.client, self.call, self.outcome)
     }

@@ -136,7 +136,8 @@ impl Stream {
         }
         for received in self.received() {
             let before = log.at(received.event.key, received.revision - 1);
-            let (key, revision) = (received.event.key, received.revision);
+            let key = received.event.key;
+            let revision = received.revision;
             if received.event.now.is_some() {
                 ensure!(received.is_create == before.is_none(), "key {key}, revision {revision}: is-create is wrong");
             }

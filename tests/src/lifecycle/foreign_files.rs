@@ -34,7 +34,8 @@ impl World {
         }
         let name = NAMES[choice % NAMES.len()];
         let path = archive.join(name);
-        let (shown, folder) = (path.display(), path.parent().context("its folder")?);
+        let shown = path.display();
+        let folder = path.parent().context("its folder")?;
         self.shell.record(format!(
             "mkdir -p {}; printf '{CONTENT}' > {shown}; touch -d 2020-01-01 {shown}",
             folder.display()

@@ -25,7 +25,8 @@ impl World {
     }
 
     pub(super) fn rotate_key(&mut self) -> Result<()> {
-        let (old, new) = (self.recipient.context("a recipient")?, self.keys.len());
+        let old = self.recipient.context("a recipient")?;
+        let new = self.keys.len();
         let identities = self.identities();
         self.make_key()?;
         let line = format!("backup keys rotate --config eyrie.yaml --from {} --to {}", self.keys[old], self.keys[new]);

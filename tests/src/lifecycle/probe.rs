@@ -136,7 +136,8 @@ impl World {
                 content.keys
             );
         };
-        let (mut wrong_objects, mut right_objects) = (Vec::new(), BTreeSet::new());
+        let mut wrong_objects = Vec::new();
+        let mut right_objects = BTreeSet::new();
         for object in state.required_objects() {
             match std::fs::read(scratch.join("bucket").join(&object.name)) {
                 Ok(bytes) if self.model.accepts(object, &bytes) => right_objects.extend([object.version]),

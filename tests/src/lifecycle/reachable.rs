@@ -56,7 +56,8 @@ impl World {
     pub(super) fn damage_lone_replica(&mut self, choice: usize) -> Result<()> {
         self.copy_and_check(choice)?;
         let Some((point, _)) = self.replica.newest() else { return Ok(()) };
-        let (dir, lone) = (self.shell.dir.clone(), self.shell.dir.join("lone"));
+        let dir = self.shell.dir.clone();
+        let lone = self.shell.dir.join("lone");
         let config = format!("archive: {}\nstate: {0}/state\n{RETENTION}\n", lone.display());
         self.shell.record(format!("rm -rf lone; cp -r replica lone; cat > lone.yaml <<END\n{config}END"));
         let _ = fs::remove_dir_all(&lone);

@@ -159,7 +159,8 @@ impl Watch {
                 continue;
             }
             let events = answer.events.into_iter().map(event).collect::<Result<Vec<_>>>()?;
-            let (first, last) = (events[0].revision, events[events.len() - 1].revision);
+            let first = events[0].revision;
+            let last = events[events.len() - 1].revision;
             ensure!(first > self.newest, "the watch repeats revision {first} after {}", self.newest);
             self.newest = last;
             return Ok(events);

@@ -115,7 +115,8 @@ async fn one(wire: &Wire, ledger: &Ledger, dice: &mut Rng, id: u64, step: u64) -
 
 /// A lease with one key, kept or revoked.
 async fn leased(wire: &Wire, ledger: &Ledger, id: u64, step: u64, keep: bool) -> Result<bool> {
-    let (lease, ttl) = ((id as i64) << 32 | (step as i64 + 1), 900);
+    let lease = (id as i64) << 32 | (step as i64 + 1);
+    let ttl = 900;
     let key = format!("l/{id:06}/{step:06}").into_bytes();
     if wire.grant(lease, ttl).await.is_err() {
         return Ok(false);

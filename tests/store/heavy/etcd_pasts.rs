@@ -136,7 +136,8 @@ impl World {
     fn move_member(&mut self, at: usize) -> Result<()> {
         let mut setup = self.members[at].setup.clone();
         self.story.push(format!("{} gets another peer URL", setup.name));
-        let (id, old_url) = (self.find_id(&setup)?, setup.peer_url.clone());
+        let id = self.find_id(&setup)?;
+        let old_url = setup.peer_url.clone();
         setup.peer_port = ports::free()?;
         setup.peer_url = format!("http://127.0.0.1:{}", setup.peer_port);
 
@@ -204,18 +205,21 @@ impl World {
     }
 
     fn adopt(&mut self) -> Result<()> {
-        let (keys, members) = (self.read_keys("past/")?, self.list_members()?);
+        let keys = self.read_keys("past/")?;
+        let members = self.list_members()?;
         let setups: Vec<Setup> = self.members.iter().map(|member| member.setup.clone()).collect();
         let writer = Writer::start_as(&setups, self.has_login.then_some(PASSWORD))?;
         writer.progresses()?;
 
-        let (is_together, is_killed) = (self.rng.below(2) == 0, self.rng.below(2) == 0);
+        let is_together = self.rng.below(2) == 0;
+        let is_killed = self.rng.below(2) == 0;
         self.story.push(format!("adopted (together: {is_together}, killed: {is_killed})"));
         let end = |member: &mut Store| if is_killed { member.kill9() } else { member.stop().map(drop) };
         if is_together {
             self.members.iter_mut().try_for_each(end)?;
         }
-        let (initial_cluster, voters) = (self.list_urls(), setups.len() - self.learners.len());
+        let initial_cluster = self.list_urls();
+        let voters = setups.len() - self.learners.len();
         let mut adopted_voters = 0;
         for (member, etcd) in self.members.iter_mut().zip(setups) {
             if !is_together {
@@ -241,7 +245,8 @@ impl World {
     }
 
     fn go_back(&mut self) -> Result<()> {
-        let (keys, snapshot) = (self.read_keys("")?, self.save()?);
+        let keys = self.read_keys("")?;
+        let snapshot = self.save()?;
         let setup = Cluster::setups(&self.etcd, &self.dir.join("back"), 1, &self.flags)?.remove(0);
         let restored = restore(&setup, &snapshot).output()?;
         ensure!(restored.status.success(), "{restored:?}");

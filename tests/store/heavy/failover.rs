@@ -66,8 +66,10 @@ impl Writers {
         };
         for (at, member) in cluster.members.iter().enumerate() {
             for writer in 0..per_member {
-                let (endpoint, over) = (member.endpoint(), writers.over.clone());
-                let (acknowledged, failed) = (writers.acknowledged.clone(), writers.failed_twice.clone());
+                let endpoint = member.endpoint();
+                let over = writers.over.clone();
+                let acknowledged = writers.acknowledged.clone();
+                let failed = writers.failed_twice.clone();
                 let retried = writers.retried.clone();
                 writers.tasks.push(writers.runtime.spawn(async move {
                     let Ok(wire) = Wire::new(&endpoint) else { return };
@@ -168,7 +170,8 @@ fn move_leaders() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let mut three = Cluster::start(&Program::under_test()?, dir.path(), 3, &PACE)?;
     let writers = Writers::start(&three, 3)?;
-    let (mut took, mut interrupted) = (Vec::new(), 0);
+    let mut took = Vec::new();
+    let mut interrupted = 0;
     for _ in 0..MOVES[form()] {
         let leader = three.leader()?;
         let heir = (leader + 1) % 3;
@@ -230,7 +233,8 @@ fn rebuild() -> Result<()> {
     let before = writers.count();
     ensure!(wait_until(WAIT_MAX, || writers.count() > before + 20), "writes have stopped without the new member");
 
-    let (begun, before) = (Instant::now(), writers.count());
+    let begun = Instant::now();
+    let before = writers.count();
     // It serves once it is whole, so nothing but that is waited for.
     three.members[lost] = new.spawn()?;
     // It is whole when what it has applied is what the others had applied a moment ago.

@@ -73,7 +73,8 @@ fn slow(by: Duration, leads_on: bool) -> Result<()> {
     let mut three = Cluster::start(&Program::under_test()?, dir.path(), 3, &PACE)?;
     three.etcdctl_ok(0, &["put", "before", "value"])?;
     let leader = three.leader()?;
-    let (other, third) = ((leader + 1) % 3, (leader + 2) % 3);
+    let other = (leader + 1) % 3;
+    let third = (leader + 2) % 3;
     // A follower with a slow disk costs the others nothing.
     let slowed = Slowed::new(three.members[third].pid(), HANGING)?;
     for number in 0..5 {

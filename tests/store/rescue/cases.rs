@@ -174,7 +174,8 @@ fn uncommitted_entry_is_left_out_unless_it_is_asked_for() -> Result<()> {
         let putting =
             std::thread::spawn(move || caller.call(|channel| async { KvClient::new(channel).put(put).await }));
         let data = |member: usize| cluster.members[member].setup.data.clone();
-        let (leader_dir, follower_dirs) = (data(leader), followers.map(data));
+        let leader_dir = data(leader);
+        let follower_dirs = followers.map(data);
         let has_entry =
             || Image::read(&leader_dir).is_ok_and(|mut image| image.change_at(Part::Log, b"never ack", |_| {}) > 0);
         ensure!(wait_until(TIMEOUT, has_entry), "the leader has not stored the entry");

@@ -59,7 +59,8 @@ fn one_log_of_a_cluster_has_the_last_write_after_a_stop_or_a_pause() -> Result<(
     let flags = ["--heartbeat-interval=200", "--election-timeout=2000"];
     let mut cluster = Cluster::start(&Program::under_test()?, dir.path(), 3, &flags)?;
     let leader = cluster.leader()?;
-    let (stopped, running) = ((leader + 1) % 3, (leader + 2) % 3);
+    let stopped = (leader + 1) % 3;
+    let running = (leader + 2) % 3;
     let mut model = Model::new();
     model.write(&cluster.members[leader].caller()?, &mut Rng::new(1), 20)?;
     model.put(&cluster.members[leader].caller()?, "last".into(), "at the end".into(), 0)?;

@@ -60,7 +60,8 @@ impl Model {
     pub(super) fn write(&mut self, caller: &Caller, rng: &mut Rng, requests: usize) -> Result<()> {
         for _ in 0..requests {
             self.steps += 1;
-            let (key, other) = (random_key(rng), format!("other/{}", rng.below(KEYS / 4)));
+            let key = random_key(rng);
+            let other = format!("other/{}", rng.below(KEYS / 4));
             let len = if rng.below(25) == 0 { 9000 } else { rng.below(500) as usize };
             let value: Vec<u8> = format!("step {} ", self.steps).bytes().cycle().take(12 + len).collect();
 
@@ -162,7 +163,8 @@ pub(super) fn read_all(caller: &Caller) -> Result<(i64, Keys)> {
 
     let mut keys = Keys::new();
     for kv in response.kvs {
-        let (create_revision, mod_revision) = (kv.create_revision, kv.mod_revision);
+        let create_revision = kv.create_revision;
+        let mod_revision = kv.mod_revision;
         let pair =
             Pair { value: kv.value.to_vec(), create_revision, mod_revision, version: kv.version, lease: kv.lease };
         keys.insert(kv.key.escape_ascii().to_string(), pair);

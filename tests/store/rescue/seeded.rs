@@ -186,7 +186,8 @@ fn make_cluster(program: &Program, dir: &Path) -> Result<Original> {
     let mut model = Model::new();
     let mut cluster = Cluster::start(program, dir, 3, &FLAGS)?;
     let leader = cluster.leader()?;
-    let (early, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let early = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
 
     let caller = cluster.members[leader].caller()?;
     add_user(|args| cluster.etcdctl_ok(leader, args))?;

@@ -24,7 +24,8 @@ impl Agent {
     pub(super) fn start(eyrie: &Path, dir: &Path, etcd: &str, queue: &str) -> Result<Self> {
         let recipient = super::create_key(eyrie, &dir.join("identity"))?;
 
-        let (at, listen) = (dir.display(), free_address()?);
+        let at = dir.display();
+        let listen = free_address()?;
         let config = format!(
             "source: {{endpoints: ['{etcd}']}}\narchive: '{at}/archive'\nstate: '{at}/state'\nrecipients: [{recipient}]\n\
              milvus: {{bucket: '{at}/objects', queue: {{{queue}}}}}\n\
@@ -39,7 +40,9 @@ impl Agent {
 
     /// Waits until the writes up to a time are safe. Returns each mark, and when it was recorded.
     pub(super) fn await_marks(&self, until: f64) -> Result<Vec<(f64, f64)>> {
-        let (began, mut marks, mut seq) = (Instant::now(), Vec::new(), 1);
+        let began = Instant::now();
+        let mut marks = Vec::new();
+        let mut seq = 1;
         while marks.last().is_none_or(|(marked, _)| *marked <= until) {
             let path = self.catalog.join(format!("{seq:012}.json"));
             let Ok(text) = fs::read_to_string(&path) else {

@@ -172,7 +172,8 @@ impl Bench<'_> {
     fn cluster(&self, side: &Side, results: &mut Results) -> Result<()> {
         let dir = self.fresh("cluster")?;
         let members = side.start_three(&dir)?;
-        let (leader, follower) = (&members[0], &members[1]);
+        let leader = &members[0];
+        let follower = &members[1];
         let outcome = puts(leader, Pace::Closed, self.scale.keys / 4, Duration::MAX, u64::MAX)?.all_well()?;
         full_speed(side, "cluster.put", &outcome, results);
         let outcome = gets(follower, false, CONNECTIONS, IN_FLIGHT, self.scale.range_time)?;

@@ -93,7 +93,8 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     let bench = Bench { options: &options, eyrie, milvus: Milvus::start(&options.dir, etcd.address, &[])? };
     let backups = bench.prepare(&etcd.address.to_string())?;
 
-    let (mut imports, mut restores) = (Vec::new(), Vec::new());
+    let mut imports = Vec::new();
+    let mut restores = Vec::new();
     for round in 1..=options.rounds {
         for is_restore in if round % 2 == 0 { [true, false] } else { [false, true] } {
             shell::output("sync", &["-f", &options.dir.display().to_string()])?;
@@ -112,8 +113,11 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     drop((bench, etcd));
     let _ = fs::remove_dir_all(&options.dir);
 
-    let (import, restore) = (median(&imports), median(&restores));
-    let (rounds, rows, other_rows) = (super::describe_rounds(options.rounds), options.rows, options.other_rows);
+    let import = median(&imports);
+    let restore = median(&restores);
+    let rounds = super::describe_rounds(options.rounds);
+    let rows = options.rows;
+    let other_rows = options.other_rows;
     println!("{rounds} with {rows} rows. The archive also has {other_rows} rows of another collection.\n");
     println!("| | seconds |\n|---|---|");
     println!("| Milvus's own create, import and load | {import:.2} |");
@@ -153,7 +157,9 @@ impl Bench<'_> {
         milvus.fill(0, options.rows)?;
         self.session(&["load", "bench"])?;
 
-        let (dir, objects, port) = (options.dir.display(), milvus.objects.display(), milvus.port);
+        let dir = options.dir.display();
+        let objects = milvus.objects.display();
+        let port = milvus.port;
         let config = format!(
             "source: {{endpoints: ['{etcd}']}}\narchive: '{dir}/archive'\nstate: '{dir}/state'\n\
              milvus: {{bucket: '{objects}', address: '127.0.0.1:{port}'}}\n"

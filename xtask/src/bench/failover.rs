@@ -156,7 +156,8 @@ fn measure_rebuild(side: &Side, binary: &Path, dir: &Path) -> Result<Duration> {
     fill(&members[0])?;
     let status = members.remove(2).ctl(&["endpoint", "status"])?;
     change_members(&members[0], &["member", "remove", status.split(", ").nth(1).context("a member ID")?])?;
-    let (address, peer_url) = (free_address()?, format!("http://{}", free_address()?));
+    let address = free_address()?;
+    let peer_url = format!("http://{}", free_address()?);
     let added = change_members(&members[0], &["member", "add", "fresh", "--peer-urls", &peer_url])?;
 
     let mut command = Command::new(binary);

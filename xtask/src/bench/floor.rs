@@ -50,7 +50,8 @@ impl Log {
 /// # Errors
 /// If the disk fails.
 pub(crate) fn sync_time(dir: &Path) -> Result<Duration> {
-    let (mut log, mut times) = (Log::create(dir)?, Histogram::default());
+    let mut log = Log::create(dir)?;
+    let mut times = Histogram::default();
     for _ in 0..SYNCS {
         let begin = Instant::now();
         log.append(&[1; REQUEST_BYTES])?;
@@ -89,7 +90,8 @@ fn connected() -> io::Result<(TcpStream, TcpStream)> {
 
 /// Responds with one byte, once the request is in its own log and in that of one follower.
 fn serve(mut client: TcpStream, mut log: Option<Log>, mut followers: Vec<TcpStream>) -> io::Result<()> {
-    let (mut request, mut unanswered) = ([0; REQUEST_BYTES], vec![0; followers.len()]);
+    let mut request = [0; REQUEST_BYTES];
+    let mut unanswered = vec![0; followers.len()];
     loop {
         client.read_exact(&mut request)?;
         followers.iter_mut().try_for_each(|follower| follower.write_all(&request))?;
@@ -111,7 +113,8 @@ fn serve(mut client: TcpStream, mut log: Option<Log>, mut followers: Vec<TcpStre
 fn ask(mut server: TcpStream, pace: Pace, time: Duration) -> io::Result<Histogram> {
     // A sleep would otherwise end up to 50 µs later than the load generator's timer.
     rustix::thread::set_current_timer_slack(std::num::NonZeroU64::new(1))?;
-    let (mut due, mut times) = (Instant::now(), Histogram::default());
+    let mut due = Instant::now();
+    let mut times = Histogram::default();
     let end = due + time;
     while due < end {
         std::thread::sleep(due.saturating_duration_since(Instant::now()));

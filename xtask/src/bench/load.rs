@@ -142,7 +142,8 @@ pub(crate) fn run(plan: &mut LoadPlan<'_>, watchers: Option<&mut Watchers>) -> R
         events: 0,
         plan,
     };
-    let (cpu, server_cpu) = (thread_cpu()?, side.cpu()?);
+    let cpu = thread_cpu()?;
+    let server_cpu = side.cpu()?;
     run.drive(&mut links)?;
     run.outcome.client_cpu = thread_cpu()?.saturating_sub(cpu);
     run.outcome.server_cpu = side.cpu()? - server_cpu;
@@ -200,7 +201,8 @@ impl Run<'_, '_> {
             let mut moved = false;
             for event in ready {
                 let index = event.data.u64() as usize;
-                let (done, events) = (self.outcome.done + self.outcome.failed, self.events);
+                let done = self.outcome.done + self.outcome.failed;
+                let events = self.events;
                 self.take(links, index)?;
                 moved |= self.outcome.done + self.outcome.failed != done || self.events != events;
                 self.fill(&mut links.all[index]);
@@ -301,7 +303,9 @@ impl Run<'_, '_> {
     fn take(&mut self, links: &mut Links, index: usize) -> Result<()> {
         let link = &mut links.all[index];
         let open = matches!(self.plan.pace, Pace::Open(_));
-        let (begin, outcome, events) = (self.begin, &mut self.outcome, &mut self.events);
+        let begin = self.begin;
+        let outcome = &mut self.outcome;
+        let events = &mut self.events;
         let watcher = link.watcher;
         link.read(&mut links.buffer, |now, happening| match happening {
             Happening::Done { tag } => {

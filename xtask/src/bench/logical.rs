@@ -51,7 +51,10 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     let milvus = Milvus::start(&options.dir, etcd.address, &[])?;
     milvus.fill(0, options.rows)?;
     let bench = Bench { options: &options, eyrie, milvus };
-    let (mut plain, mut whole, mut skipped, mut more) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut plain = Vec::new();
+    let mut whole = Vec::new();
+    let mut skipped = Vec::new();
+    let mut more = Vec::new();
     let mut bytes = 0;
     for round in 1..=options.rounds {
         // Alternate which side runs first.
@@ -86,8 +89,15 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     drop((bench, etcd));
     let _ = fs::remove_dir_all(&options.dir);
 
-    let (plain, whole, skipped, more) = (median(&plain), median(&whole), median(&skipped), median(&more));
-    let (rounds, rows, parallel) = (super::describe_rounds(options.rounds), options.rows, options.parallel);
+    print_results(&options, bytes, [plain, whole, skipped, more].map(|seconds| median(&seconds)));
+    Ok(())
+}
+
+/// Prints the median seconds of each kind of run, for a backup of `bytes`.
+fn print_results(options: &Options, bytes: u64, [plain, whole, skipped, more]: [f64; 4]) {
+    let rounds = super::describe_rounds(options.rounds);
+    let rows = options.rows;
+    let parallel = options.parallel;
     println!("{rounds} with {rows} rows in {} MB of binlogs, and {parallel} parallel copies.\n", bytes / 1_000_000);
     println!("| | seconds |\n|---|---|");
     println!("| `cp` and `sync` | {plain:.2} |");
@@ -102,7 +112,6 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
         compare("time of `create`", whole),
         Verdict::absolute("time of `create --incremental`, as a share of `create`", share, "%", Limit::AtMost(10.0)),
     ]);
-    Ok(())
 }
 
 fn parse(args: &[String]) -> Result<Option<Options>> {

@@ -79,7 +79,8 @@ impl Milvus {
 
 /// The settings that differ from the server's defaults.
 fn config(dir: &Path, etcd: &str, objects: &Path, ports: &[u16]) -> String {
-    let (dir, objects) = (dir.display(), objects.display());
+    let dir = dir.display();
+    let objects = objects.display();
     let [proxy, internal, root, query, query_node, data, data_node, index, _] = ports else { return String::new() };
     format!(
         "etcd: {{ endpoints: '{etcd}', rootPath: bench, use: {{ embed: false }} }}\n\

@@ -98,7 +98,9 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
 fn print_results(options: &Options, first: &[Vec<f64>; 2], second: &[Vec<f64>; 2], moved_percent: f64) {
     let [rclone_first, eyrie_first] = first.each_ref().map(|rounds| median(rounds));
     let [rclone_second, eyrie_second] = second.each_ref().map(|rounds| median(rounds));
-    let (rounds, objects, parallel) = (super::describe_rounds(options.rounds), options.objects, options.parallel);
+    let rounds = super::describe_rounds(options.rounds);
+    let objects = options.objects;
+    let parallel = options.parallel;
     println!("{rounds} with {objects} objects of 100 kB, and {parallel} parallel copies.\n");
     println!("| | `rclone sync` | `eyrie mirror` |\n|---|---|---|");
     println!("| first run | {rclone_first:.2} s | {eyrie_first:.2} s |");

@@ -91,7 +91,8 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     let etcd = Side::upstream(&Peers::find()?).start(&dir.join("etcd"))?;
     let milvus = Milvus::start(dir, etcd.address, &[])?;
     milvus.fill(0, ROWS)?;
-    let (bulk, objects) = (milvus.python(PREPARE, &[])?, milvus.objects.display().to_string());
+    let bulk = milvus.python(PREPARE, &[])?;
+    let objects = milvus.objects.display().to_string();
     drop(milvus);
     let archive = bench.s3.as_ref().map_or(format!("{}/archive", dir.display()), |bucket| format!("s3://{bucket}"));
     let mut source = format!("source: {{endpoints: ['{}']}}\nmilvus: {{bucket: {objects}}}", etcd.address);
@@ -123,7 +124,9 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     let [direct, served, memory] = medians(&read);
     let mut ratios: Vec<_> = read.iter().map(|[direct, served, _]| served / direct).collect();
     ratios.sort_by(f64::total_cmp);
-    let (ratio, lowest, highest) = (median(&ratios), ratios[0], ratios[ratios.len() - 1]);
+    let ratio = median(&ratios);
+    let lowest = ratios[0];
+    let highest = ratios[ratios.len() - 1];
     println!(
         "\nSequential reads: {direct:.0} MB/s directly from the archive, and {served:.0} MB/s through the S3 endpoint."
     );
@@ -135,8 +138,12 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
 }
 
 fn parse(args: &[String]) -> Result<Option<Bench>> {
-    let (mut sizes, mut rounds, mut s3, mut dir) = (vec![1, 20], 5, None, shell::target_dir().join("bench"));
-    let (mut args, mut encrypt) = (args.iter(), false);
+    let mut sizes = vec![1, 20];
+    let mut rounds = 5;
+    let mut s3 = None;
+    let mut dir = shell::target_dir().join("bench");
+    let mut args = args.iter();
+    let mut encrypt = false;
     while let Some(arg) = args.next() {
         let mut value = || args.next().with_context(|| format!("bench open: {arg} needs a value\n\n{USAGE}"));
         match arg.as_str() {
@@ -213,7 +220,8 @@ impl Bench {
     }
 
     fn open_and_ask(&self) -> Result<[f64; 3]> {
-        let (dir, began) = (self.round()?, now()?);
+        let dir = self.round()?;
+        let began = now()?;
         let (_open, event) = self.open()?;
         let settings = fs::read_to_string(dir.join("milvus.env"))?;
         let variables: Vec<_> = settings.lines().filter_map(|line| line.split_once('=')).collect();
@@ -221,7 +229,8 @@ impl Bench {
     }
 
     fn restore_and_ask(&self) -> Result<[f64; 3]> {
-        let (dir, began) = (self.round()?, now()?);
+        let dir = self.round()?;
+        let began = now()?;
         run(self.backup(&["restore", "--data-dir", "round/store"]).arg("--to-bucket").arg(dir.join("objects")))?;
         let addresses = [free_address()?, free_address()?];
         let mut serve = Command::new(&self.eyrie);
@@ -251,8 +260,8 @@ impl Bench {
         let (open, event) = self.open()?;
         let direct =
             || self.drop_page_cache(&stored).and_then(|()| Self::rate(&format!("{bucket}/objects"), &keys, &in_urls));
-        let (endpoint, keys) =
-            (format!("{}/a-bucket/files", text(&event, "s3")), format!("eyrie:{}", text(&event, "secret_key")));
+        let endpoint = format!("{}/a-bucket/files", text(&event, "s3"));
+        let keys = format!("eyrie:{}", text(&event, "secret_key"));
         let served = || self.drop_page_cache(&stored).and_then(|()| Self::rate(&endpoint, &keys, names));
         let (direct, served) = if endpoint_first {
             let served = served()?;

@@ -80,7 +80,8 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     let mut builds = vec![("this build", super::eyrie_binary()?)];
     builds.extend(options.beside.clone().map(|binary| ("other build", binary)));
 
-    let (mut table, mut verdicts) = (String::new(), Vec::new());
+    let mut table = String::new();
+    let mut verdicts = Vec::new();
     for (number, (name, binary)) in builds.into_iter().enumerate() {
         let steps = measure(&options, &std::path::absolute(binary)?)?;
         for (step, title) in steps.iter().zip(["`recover --yes`", "the agent, until `check` succeeds"]) {
@@ -228,7 +229,8 @@ impl Scene {
         is_done: impl Fn(&Option<ExitStatus>) -> bool,
     ) -> Result<Measured> {
         let path = self.dir.join("measured.log");
-        let (log, mut command) = (fs::File::create(&path)?, self.command(words));
+        let log = fs::File::create(&path)?;
+        let mut command = self.command(words);
         end_with_us(command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log));
         self.relay.take_round_trips();
         self.relay.take_traffic();
@@ -242,7 +244,8 @@ impl Scene {
             ensure!(ended.is_none_or(|status| status.success()), "`{words}` failed:\n{}", fs::read_to_string(&path)?);
             is_finished = is_done(&ended);
         }
-        let (round_trips, traffic) = (self.relay.take_round_trips(), self.relay.take_traffic());
+        let round_trips = self.relay.take_round_trips();
+        let traffic = self.relay.take_traffic();
         Ok(Measured { seconds: began.elapsed().as_secs_f64(), is_finished, round_trips, traffic })
     }
 

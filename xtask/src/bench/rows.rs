@@ -86,7 +86,9 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
         return Ok(());
     };
     let eyrie = super::eyrie_binary()?;
-    let (mut paced, mut alone, mut beside) = (Vec::new(), Vec::new(), Vec::new());
+    let mut paced = Vec::new();
+    let mut alone = Vec::new();
+    let mut beside = Vec::new();
     for round in 1..=options.rounds {
         paced.push(measure(&options, Some(&eyrie), options.rate)?);
         let order = if round % 2 == 0 { [true, false] } else { [false, true] };

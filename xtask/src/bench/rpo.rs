@@ -94,7 +94,8 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     };
     let upstream = Side::upstream(&Peers::find()?);
     let eyrie = super::eyrie_binary()?;
-    let (mut medians, mut p99s) = (Vec::new(), Vec::new());
+    let mut medians = Vec::new();
+    let mut p99s = Vec::new();
     let (mut costs, mut paced): ([Vec<Cost>; 3], [Vec<Cost>; 3]) = Default::default();
     for round in 1..=options.rounds {
         let mut lags = behind(&options, &upstream, &eyrie)?;
@@ -120,7 +121,8 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
             paced[at].push(cost);
         }
     }
-    let (rounds, seconds) = (super::describe_rounds(options.rounds), options.time.as_secs());
+    let rounds = super::describe_rounds(options.rounds);
+    let seconds = options.time.as_secs();
     println!("{rounds} of {seconds} s, with {}. CPU times are for one put.\n", upstream.version()?);
     println!("| load | watcher | puts a second | rejected | p99 | etcd's CPU | watcher's CPU |");
     println!("|---|---|---|---|---|---|---|");
@@ -211,7 +213,8 @@ fn behind(options: &Options, upstream: &Side, eyrie: &Path) -> Result<Vec<f64>> 
 /// Runs puts and measures their cost.
 fn measured(options: &Options, upstream: &Side, eyrie: &Path, beside: Beside, pace: Pace) -> Result<Cost> {
     let member = fresh(options, upstream)?;
-    let (mut tail, mut watch) = (None, None);
+    let mut tail = None;
+    let mut watch = None;
     match beside {
         Beside::Nobody => {}
         Beside::Watch => watch = Some(Watch::start(upstream, &member)?),
@@ -223,12 +226,14 @@ fn measured(options: &Options, upstream: &Side, eyrie: &Path, beside: Beside, pa
     }
     let pid = tail.as_ref().map(|tail: &Tail| tail.child.id()).or(watch.as_ref().map(|watch: &Watch| watch.0.id()));
     let watcher_cpu = || pid.map_or(Ok(Duration::ZERO), cpu_of);
-    let (store_before, watcher_before) = (member.cpu()?, watcher_cpu()?);
+    let store_before = member.cpu()?;
+    let watcher_before = watcher_cpu()?;
     let outcome = puts(&member, pace, u64::MAX, options.time, u64::MAX)?;
     // A store that can't sustain the rate rejects puts, which is a valid result.
     let too_many = outcome.first_failure.as_ref().is_some_and(|why| why.contains(TOO_MANY));
     let outcome = if too_many { outcome } else { outcome.all_well()? };
-    let (store, watcher) = (member.cpu()? - store_before, watcher_cpu()? - watcher_before);
+    let store = member.cpu()? - store_before;
+    let watcher = watcher_cpu()? - watcher_before;
     drop(watch);
     if let Some(tail) = tail {
         tail.stop()?;

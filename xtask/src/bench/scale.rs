@@ -55,7 +55,8 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
         println!("{USAGE}");
         return Ok(());
     };
-    let (binary, dir) = (super::eyrie_binary()?, options.dir.join("scale"));
+    let binary = super::eyrie_binary()?;
+    let dir = options.dir.join("scale");
     println!("{}.\n", super::describe_rounds(options.rounds));
     println!("| keys | step | seconds | memory in MB |\n|---|---|---|---|");
     let mut verdicts = Vec::new();
@@ -93,7 +94,8 @@ fn parse(args: &[String]) -> Result<Option<Options>> {
 /// Prints the rows for one number of keys, and returns their verdicts.
 fn measure(binary: &Path, dir: &Path, keys: u64, rounds: usize) -> Result<Vec<Verdict>> {
     let side = Side::eyrie(&Peers::find()?, binary.to_owned()).without_quota();
-    let (data_dir, restored) = (dir.join("member"), dir.join("restored"));
+    let data_dir = dir.join("member");
+    let restored = dir.join("restored");
     let mut verdicts: Vec<Verdict> = Vec::new();
     let mut row = |what: &str, rounds: &[Usage]| {
         let of = |figure: fn(&Usage) -> f64| median(&rounds.iter().map(figure).collect::<Vec<_>>());

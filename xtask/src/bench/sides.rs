@@ -333,7 +333,8 @@ impl Member {
 
     /// Returns a function that runs etcdctl from another thread.
     pub(crate) fn remote(&self) -> impl Fn(&[&str]) -> Result<String> + Send + 'static {
-        let (side, address) = (self.side.clone(), self.address);
+        let side = self.side.clone();
+        let address = self.address;
         move |args| ctl(&side, address, args)
     }
 

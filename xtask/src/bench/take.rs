@@ -87,7 +87,9 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
 }
 
 fn parse(args: &[String]) -> Result<Option<Options>> {
-    let (mut rounds, mut objects, mut beside) = (3, 100_000, None);
+    let mut rounds = 3;
+    let mut objects = 100_000;
+    let mut beside = None;
     let mut dir = shell::target_dir().join("bench/take");
     let mut args = args.iter();
     while let Some(arg) = args.next() {

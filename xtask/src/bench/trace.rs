@@ -185,9 +185,12 @@ fn fields(line: &str) -> Option<(&str, &str, u64, &str, &str)> {
 
 /// Finds the requests in the calls of the threads for clients.
 fn requests(calls: &[Call]) -> Vec<Request> {
-    let (mut requests, mut woken, mut begun) = (Vec::new(), HashMap::new(), None);
+    let mut requests = Vec::new();
+    let mut woken = HashMap::new();
+    let mut begun = None;
     for call in calls.iter().filter(|call| call.thread.contains("client")) {
-        let (name, end) = (call.name.as_str(), call.begin + call.took);
+        let name = call.name.as_str();
+        let end = call.begin + call.took;
         if POLLS.contains(&name) {
             woken.insert(&call.thread, end);
         } else if call.result >= MESSAGE_BYTES_MIN && matches!(name, "recvfrom" | "read") {

@@ -190,7 +190,8 @@ impl Bench {
 
     /// Writes incompressible objects into a folder and into MinIO, and their segments into a new store.
     fn prepare(&self, count: u64, bytes: u64) -> Result<(Process, Objects)> {
-        let (store, peer) = (free_address()?, free_address()?);
+        let store = free_address()?;
+        let peer = free_address()?;
         let mut command = self.command(&self.eyrie);
         command.args([
             "serve",
@@ -239,7 +240,9 @@ impl Bench {
     ) -> Result<()> {
         let is_near = self.relay.is_none();
         let cases: Vec<&Case> = cases.iter().filter(|case| is_near || !case.is_inside_server).collect();
-        let (mut rclone, mut restic, mut eyrie) = (Vec::new(), Vec::new(), vec![Vec::new(); cases.len()]);
+        let mut rclone = Vec::new();
+        let mut restic = Vec::new();
+        let mut eyrie = vec![Vec::new(); cases.len()];
         let mut crypt = Vec::new();
         let has_encrypted = cases.iter().any(|case| case.is_encrypted);
         for round in 1..=rounds {

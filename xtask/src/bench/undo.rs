@@ -99,8 +99,10 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     drop((bench, etcd));
     let _ = fs::remove_dir_all(&options.dir);
 
-    let (restore, undo) = (median(&restores), median(&undos));
-    let (rows, deleted) = (options.rows, options.rows / 100);
+    let restore = median(&restores);
+    let undo = median(&undos);
+    let rows = options.rows;
+    let deleted = options.rows / 100;
     println!("{} with {rows} rows.\n", super::describe_rounds(options.rounds as usize));
     println!("| | seconds |\n|---|---|");
     println!("| `backup restore --collection` | {restore:.2} |");

@@ -25,7 +25,9 @@ pub(crate) struct Usage {
 /// # Errors
 /// If it fails. The message includes its output.
 pub(crate) fn of(command: &mut Command, log: &Path) -> Result<Usage> {
-    let (file, began, mut peak) = (fs::File::create(log)?, Instant::now(), 0);
+    let file = fs::File::create(log)?;
+    let began = Instant::now();
+    let mut peak = 0;
     let cpu_before = cpu_seconds_of_children()?;
     let mut child = command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file).spawn()?;
     loop {

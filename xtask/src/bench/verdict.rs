@@ -121,7 +121,8 @@ pub(crate) fn print_table(verdicts: &[Verdict]) {
     println!("\n| | measured | target | result |\n|---|---|---|---|");
     for verdict in verdicts {
         let peer = verdict.peer.as_ref().map(|peer| format!(", relative to {peer}")).unwrap_or_default();
-        let (value, target) = (verdict.describe_value(), verdict.describe_target());
+        let value = verdict.describe_value();
+        let target = verdict.describe_target();
         println!("| {}{peer} | {value} | {target} | {} |", verdict.what, verdict.describe_result());
     }
     print_comments(verdicts);

@@ -17,7 +17,8 @@ pub(crate) fn put(message: &mut Vec<u8>, key: &[u8], value: &[u8]) {
 
 /// Adds a put to a `TxnRequest` without conditions.
 pub(crate) fn put_in_txn(message: &mut Vec<u8>, key: &[u8], value: &[u8]) {
-    let (mut request, mut operation) = (Vec::new(), Vec::new());
+    let mut request = Vec::new();
+    let mut operation = Vec::new();
     put(&mut request, key, value);
     field_bytes(&mut operation, 2, &request);
     field_bytes(message, 2, &operation);

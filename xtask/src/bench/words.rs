@@ -67,7 +67,8 @@ fn string(block: &mut &[u8]) -> Option<String> {
 
 fn huffman(bytes: &[u8]) -> Option<String> {
     let mut text = String::new();
-    let (mut code, mut len) = (0_u32, 0_u32);
+    let mut code = 0_u32;
+    let mut len = 0_u32;
     for bit in bytes.iter().flat_map(|byte| (0..8).rev().map(move |place| byte >> place & 1)) {
         code = code << 1 | u32::from(bit);
         len += 1;
@@ -81,7 +82,8 @@ fn huffman(bytes: &[u8]) -> Option<String> {
 }
 
 fn symbol(code: u32, len: u32) -> Option<u8> {
-    let (mut first, mut at) = (0, 0);
+    let mut first = 0;
+    let mut at = 0;
     for (length, symbols) in CODE {
         first <<= length - at;
         at = length;

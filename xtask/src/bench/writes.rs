@@ -33,7 +33,8 @@ pub(super) fn main(args: &[String]) -> Result<()> {
         }
         _ => bail!("{USAGE}"),
     };
-    let (peers, binary) = (Peers::find()?, super::eyrie_binary()?);
+    let peers = Peers::find()?;
+    let binary = super::eyrie_binary()?;
     let parent = shell::target_dir().join("bench");
     std::fs::create_dir_all(&parent)?;
     let dir = tempfile::tempdir_in(parent)?;
@@ -56,7 +57,9 @@ pub(super) fn main(args: &[String]) -> Result<()> {
     for (rate, pair) in RATES.iter().zip(bytes.chunks(2)) {
         let what = format!("bytes per put at {rate} puts/s");
         let verdict = Verdict::relative(&what, &peer, pair[1] / pair[0], Limit::AtMost(RATIO_MAX));
-        let (ratio, target, result) = (verdict.describe_value(), verdict.describe_target(), verdict.describe_result());
+        let ratio = verdict.describe_value();
+        let target = verdict.describe_target();
+        let result = verdict.describe_result();
         println!("| {rate} | {:.0} | {:.0} | {ratio} | {target} | {result} |", pair[0], pair[1]);
         verdicts.push(verdict);
     }

@@ -105,7 +105,8 @@ mod tests {
     #[test]
     fn every_reason_is_a_heading_of_the_differences() {
         let read = |path: &str| std::fs::read_to_string(crate::shell::root().join(path)).unwrap();
-        let (list, page) = (read("tests/judges/expected.txt"), read("docs/differences.md"));
+        let list = read("tests/judges/expected.txt");
+        let page = read("docs/differences.md");
         Expected::parse(&list).unwrap();
         for reason in list.lines().filter_map(|line| line.strip_prefix("why: ")) {
             assert!(page.lines().any(|line| line == format!("## {reason}")), "no heading `## {reason}`");

@@ -42,7 +42,8 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     let dir = shell::target_dir().join("judges");
     let runner = prepare(&dir)?;
 
-    let (mut problems, mut tests_run) = (Vec::new(), 0);
+    let mut problems = Vec::new();
+    let mut tests_run = 0;
     for suite in &options.suites {
         let mut tests = list_tests(suite, &build_suite(suite, &dir)?, options.runs)?;
         problems.extend(expected.find_unused(suite, &tests));
@@ -101,7 +102,8 @@ fn prepare(dir: &Path) -> Result<Runner> {
             shell::target_dir().join("debug/eyrie")
         }
     };
-    let (programs, logs) = (dir.join("bin"), dir.join("logs"));
+    let programs = dir.join("bin");
+    let logs = dir.join("logs");
     let _ = std::fs::remove_dir_all(&programs);
     [&programs, &logs].into_iter().try_for_each(std::fs::create_dir_all)?;
     for name in ["etcd", "etcdctl", "etcdutl"] {
@@ -135,7 +137,8 @@ fn list_tests(suite: &'static str, program: &Path, runs: usize) -> Result<Vec<Te
 }
 
 fn run_all<'a>(runner: &Runner, tests: &'a [Test], threads: usize) -> Result<Vec<(&'a Test, Outcome)>> {
-    let (started, outcomes) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
+    let started = AtomicUsize::new(0);
+    let outcomes = Mutex::new(Vec::new());
     let next = || tests.get(started.fetch_add(1, Ordering::Relaxed));
     let work = || {
         while let Some(test) = next() {

@@ -42,7 +42,8 @@ pub(super) struct Runner {
 impl Runner {
     pub(super) fn run(&self, test: &Test) -> Result<Outcome> {
         let path = self.logs.join(format!("{}-{}.log", test.suite, test.label));
-        let (log, scratch) = (File::create(&path)?, tempfile::tempdir()?);
+        let log = File::create(&path)?;
+        let scratch = tempfile::tempdir()?;
 
         // some tests write below their working folder
         let working_dir = scratch.path().join("tests/suite");

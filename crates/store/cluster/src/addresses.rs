@@ -108,7 +108,9 @@ mod tests {
 
     #[test]
     fn announced_urls_count_until_the_log_says_more() {
-        let (moved, added, new_url) = (MemberId(2), MemberId(3), ["http://new".to_owned()]);
+        let moved = MemberId(2);
+        let added = MemberId(3);
+        let new_url = ["http://new".to_owned()];
         let mut addresses = PeerAddresses::new(MemberId(1));
         addresses.follow(&[member(1), member(2)], []);
         addresses.announce(moved, &new_url);

@@ -248,7 +248,9 @@ mod tests {
 
     #[test]
     fn a_majority_founds_and_the_last_member_needs_a_majority_of_the_others() {
-        let (mut one, mut two, mut three) = (new_disk(1, 10), new_disk(2, 20), new_disk(3, 30));
+        let mut one = new_disk(1, 10);
+        let mut two = new_disk(2, 20);
+        let mut three = new_disk(3, 30);
         assert_eq!(introduce(&mut one, &mut []), Admission::Wait(Obstacle::TooFewFounders));
         found(&mut one, &mut two);
 
@@ -260,7 +262,8 @@ mod tests {
 
     #[test]
     fn a_second_disk_is_refused_by_whoever_knows_the_first() {
-        let (mut one, mut two) = (new_disk(1, 10), new_disk(2, 20));
+        let mut one = new_disk(1, 10);
+        let mut two = new_disk(2, 20);
         found(&mut one, &mut two);
         assert_eq!(introduce(&mut new_disk(2, 21), &mut [&mut one]), Admission::RanBefore(MemberId(1)));
         assert_eq!(one.compare(&two), Ok(()), "the first disk may come back");
@@ -268,7 +271,8 @@ mod tests {
 
     #[test]
     fn an_initial_member_joins_only_if_its_own_running_cluster_has_replaced_it() {
-        let (mut one, mut two) = (new_disk(1, 10), new_disk(2, 20));
+        let mut one = new_disk(1, 10);
+        let mut two = new_disk(2, 20);
         let waiting = answer(&one);
         found(&mut one, &mut two);
         let before = answer(&one);
@@ -289,7 +293,8 @@ mod tests {
     fn a_directory_is_unused_until_it_has_keys_or_is_admitted() {
         let mut state = cluster_of(3);
         let first = |state: &State<_>, id| Roster::first(MemberId(id), Mark(id), state, &[]);
-        let (mut one, mut two) = (first(&state, 1), first(&state, 2));
+        let mut one = first(&state, 1);
+        let mut two = first(&state, 2);
         assert!(one.is_unused());
         found(&mut one, &mut two);
         assert!(!one.is_unused());
@@ -300,9 +305,11 @@ mod tests {
 
     #[test]
     fn two_foundings_do_not_mix() {
-        let (mut one, mut two) = (new_disk(1, 10), new_disk(2, 20));
+        let mut one = new_disk(1, 10);
+        let mut two = new_disk(2, 20);
         found(&mut one, &mut two);
-        let (mut two_again, mut three) = (new_disk(2, 21), new_disk(3, 30));
+        let mut two_again = new_disk(2, 21);
+        let mut three = new_disk(3, 30);
         found(&mut two_again, &mut three);
         for later in [&two_again, &three] {
             assert_eq!(
@@ -314,7 +321,9 @@ mod tests {
 
     #[test]
     fn a_member_that_has_seen_the_running_cluster_founds_no_other() {
-        let (mut one, mut two, mut three) = (new_disk(1, 10), new_disk(2, 20), new_disk(3, 30));
+        let mut one = new_disk(1, 10);
+        let mut two = new_disk(2, 20);
+        let mut three = new_disk(3, 30);
         found(&mut one, &mut two);
         introduce(&mut three, &mut [&mut one]);
         let mut two_again = new_disk(2, 21);
@@ -326,7 +335,8 @@ mod tests {
         let served = Member { client_urls: vec!["http://m1:2379".into()], ..member(1) };
         let mut old =
             Roster::first(MemberId(1), Mark(10), &State::open(tables(&[served, member(2), member(3)])).unwrap(), &[]);
-        let (mut two, mut three) = (new_disk(2, 20), new_disk(3, 30));
+        let mut two = new_disk(2, 20);
+        let mut three = new_disk(3, 30);
         found(&mut two, &mut three);
         let apart = Err(Rejection::Mismatch(Mismatch::OtherFounding));
         assert_eq!(
@@ -359,7 +369,8 @@ mod tests {
 
     #[test]
     fn members_that_begin_with_different_data_form_no_cluster() {
-        let (empty, mut restored) = (cluster_of(3), cluster_of(3));
+        let empty = cluster_of(3);
+        let mut restored = cluster_of(3);
         apply(&mut restored, Command::Put(Put { key: "k".into(), ..Put::default() }));
         let [mut one, mut two] = [1, 2].map(|id| Roster::first(MemberId(id), Mark(id), &restored, &[]));
         let mut three = Roster::first(MemberId(3), Mark(3), &empty, &[]);
@@ -371,7 +382,8 @@ mod tests {
 
     #[test]
     fn nobody_founds_beside_another_cluster() {
-        let (mut one, mut two) = (new_disk(1, 10), new_disk(2, 20));
+        let mut one = new_disk(1, 10);
+        let mut two = new_disk(2, 20);
         two.meet(&one).unwrap();
         let foreign = Answer { cluster: ClusterId(8), ..answer(&new_disk(3, 30)) };
         let outcome = consider(&mut one, CLUSTER, &[1, 2, 3].map(member), &[answer(&two), foreign]);

@@ -45,7 +45,9 @@ mod tests {
 
     #[test]
     fn an_alarm_is_proposed_until_it_is_raised_and_ends_with_its_member() {
-        let (mut state, mut pending, id) = (cluster_of(3), PendingAlarms::default(), MemberId(2));
+        let mut state = cluster_of(3);
+        let mut pending = PendingAlarms::default();
+        let id = MemberId(2);
         pending.add(id);
         let lost = pending.due(&state);
         assert_eq!((lost.len(), &pending.due(&state)), (1, &lost));

@@ -83,7 +83,8 @@ pub fn plan<'a>(own: MemberId, members: &[Member], applied: u64, log: &'a [Entry
 /// # Errors
 /// The member must stop.
 pub fn apply_without_changes<T: Tables>(state: &mut State<T>, entry: &Entry) -> Result<Option<Applied>, ApplyError> {
-    let (index, term) = (LogIndex(entry.index), Term(entry.term));
+    let index = LogIndex(entry.index);
+    let term = Term(entry.term);
     if entry.kind == EntryKind::Membership || entry.data.is_empty() {
         return state.apply_noop(index, term).map(|()| None).map_err(ApplyError::Fatal);
     }
@@ -101,7 +102,8 @@ mod tests {
 
     #[test]
     fn a_learner_becomes_the_only_voter_and_keeps_the_writes_in_its_log() {
-        let (own, members) = (MemberId(2), [member(1), Member { learner: true, ..member(2) }]);
+        let own = MemberId(2);
+        let members = [member(1), Member { learner: true, ..member(2) }];
         let put = Command::Put(Put { key: "k".into(), ..Put::default() }).encode();
         let entry = |index, kind| Entry { index, term: 1, kind, data: put.clone().into() };
         let log = [entry(2, EntryKind::Normal), entry(3, EntryKind::Membership), entry(4, EntryKind::Normal)];

@@ -75,7 +75,8 @@ pub fn next_step<T: Tables>(state: &State<T>, request: &Request<'_>) -> Result<S
         Some(successor) if is_new_learner(successor) => Ok(Step::Done(successor.id)),
         Some(_) => Err(Refusal::UrlsTaken),
         None => {
-            let (id, peer_urls) = (request.new_id, request.peer_urls.to_vec());
+            let id = request.new_id;
+            let peer_urls = request.peer_urls.to_vec();
             let learner = Member { id, name: String::new(), peer_urls, client_urls: vec![], learner: true };
             let change = MembershipChange { member: id.0, vote: VoteChange::Learner };
             Ok(Step::Propose(Command::MemberAdd(learner), Some(change)))
@@ -138,7 +139,8 @@ mod tests {
 
     #[test]
     fn the_steps_lead_to_a_new_learner_and_no_alarm() {
-        let (mut state, urls) = (cluster_of(3), member(3).peer_urls);
+        let mut state = cluster_of(3);
+        let urls = member(3).peer_urls;
         let mut steps = 0;
         while let Step::Propose(command, _) = next_step(&state, &request(&urls, &ALL)).unwrap() {
             apply(&mut state, command);
@@ -150,7 +152,8 @@ mod tests {
 
     #[test]
     fn nothing_begins_that_could_lose_writes_or_could_not_end() {
-        let (mut state, urls) = (cluster_of(3), member(3).peer_urls);
+        let mut state = cluster_of(3);
+        let urls = member(3).peer_urls;
         assert_eq!(next_step(&state, &request(&urls, &ALL[1..])), Err(Refusal::NoQuorum));
         assert_eq!(next_step(&state, &request(&member(2).peer_urls, &ALL)), Err(Refusal::UrlsTaken));
 

@@ -73,7 +73,8 @@ pub(crate) fn read_environment(
         }
     }
     for (name, value) in std::env::vars_os() {
-        let (name, value) = (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned());
+        let name = name.to_string_lossy().into_owned();
+        let value = value.to_string_lossy().into_owned();
         if used.contains(&name)
             || !name.starts_with(PREFIX)
             || name == "ETCDCTL_API"

@@ -540,7 +540,8 @@ pub(crate) fn acquire(path: &Path) -> Result<DirLock, Error> {
 
 fn at(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
     move |cause| {
-        let (kind, error) = (cause.kind(), Error::io(doing, path)(cause));
+        let kind = cause.kind();
+        let error = Error::io(doing, path)(cause);
         match kind {
             io::ErrorKind::PermissionDenied => error.advise(
                 "the user that runs this process must own the directory and everything in it: check with ls -ld, or \

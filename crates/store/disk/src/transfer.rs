@@ -220,7 +220,8 @@ impl Incoming {
                 KIND_ROW => {
                     let number = usize::from(rest.u8()?);
                     let bucket = *Bucket::ALL.get(number).ok_or_else(|| damaged("unknown bucket"))?;
-                    let (key_len, value_len) = (rest.u32()? as usize, rest.u32()? as usize);
+                    let key_len = rest.u32()? as usize;
+                    let value_len = rest.u32()? as usize;
                     self.builder.put(bucket, rest.bytes(key_len)?, rest.bytes(value_len)?)?;
                 }
                 KIND_END => {

@@ -136,7 +136,8 @@ fn every_flipped_byte_of_the_identity_refuses() {
 #[test]
 fn a_log_elsewhere_is_found_and_may_be_moved() {
     let root = tempfile::tempdir().unwrap();
-    let (path, wal) = (root.path().join("d"), root.path().join("log"));
+    let path = root.path().join("d");
+    let wal = root.path().join("log");
     make(&path, Some(&wal));
     assert_eq!(DataDir::open(&path, None).unwrap().wal_path(), wal);
     let moved = root.path().join("moved");

@@ -298,7 +298,8 @@ fn flips(options: &Options, spots: usize) {
     // Every byte of the first page, then nonzero bytes at intervals that cover every page, and some zeros.
     let stride = (used.len() / spots).max(1);
     let places = (0..512).chain(used.iter().copied().step_by(stride)).chain((512..bytes.len()).step_by(4099));
-    let (mut found, mut harmless) = (0, 0);
+    let mut found = 0;
+    let mut harmless = 0;
     for place in places {
         let mut bad = bytes.clone();
         bad[place] ^= 1 << (place % 8);
@@ -390,7 +391,8 @@ proptest! {
                     }
                 }
                 Step::Drop { back, count } => {
-                    let (from, to) = (at(main - back - count, 0), at(main - back, 0));
+                    let from = at(main - back - count, 0);
+                    let to = at(main - back, 0);
                     let gone: Vec<Position> = history.range(from..to).map(|(k, _)| *k).collect();
                     for at in gone {
                         let (tombstone, _) = history.remove(&at).unwrap();

@@ -58,7 +58,8 @@ fn content(tables: &RedbTables) -> Vec<(Vec<u8>, Vec<u8>)> {
 #[test]
 fn tables_arrive_equal_and_take_their_place() {
     let dir = tempfile::tempdir().unwrap();
-    let (from, to) = (dir.path().join("from.redb"), dir.path().join("tables.redb"));
+    let from = dir.path().join("from.redb");
+    let to = dir.path().join("tables.redb");
     let source = tables(&from, 4000);
     let mut old = tables(&to, 30);
     let mut incoming = Incoming::begin(dir.path()).unwrap();
@@ -102,7 +103,8 @@ fn a_transfer_continues_where_it_was_broken_off() {
     while !incoming.is_ended() {
         // Later changes aren't part of the snapshot.
         source.stage(Change { applied: None, ops: vec![row(1000 + stretches)] }).unwrap();
-        let (first, mut handed) = (incoming.pieces(), 0);
+        let first = incoming.pieces();
+        let mut handed = 0;
         // Two pieces are in flight when the connection breaks, and are lost.
         let taken = outgoing.send(first, |piece| {
             handed += 1;

@@ -486,8 +486,10 @@ proptest! {
     fn any_use_reads_back_as_a_plain_list(steps in prop::collection::vec(any_step(), 1..40)) {
         let dir = tempfile::tempdir().unwrap();
         let mut wal = create(dir.path());
-        let (mut model, mut begin, mut state, mut term): (Vec<Entry>, LogStart, HardState, u64) =
-            (Vec::new(), start(0, 0), HardState::default(), 1);
+        let mut model: Vec<Entry> = Vec::new();
+        let mut begin = start(0, 0);
+        let mut state = HardState::default();
+        let mut term: u64 = 1;
         for step in steps {
             match step {
                 Step::Append { back, count, len } => {

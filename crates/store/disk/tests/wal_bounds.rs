@@ -100,7 +100,8 @@ fn a_deletion_of_segments_that_stops_at_any_of_them_leaves_a_valid_log() {
         }
 
         // a segment that is missing for the moment cannot be deleted
-        let (file, aside) = (segments(dir.path()).remove(stop), dir.path().join("aside"));
+        let file = segments(dir.path()).remove(stop);
+        let aside = dir.path().join("aside");
         fs::rename(&file, &aside).unwrap();
         let begin = if is_reset { start(2, 4) } else { start(9, 1) };
         let result = if is_reset { wal.restart_after(&begin, hard(4, 2)) } else { wal.release_before(&begin) };

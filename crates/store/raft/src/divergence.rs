@@ -37,7 +37,10 @@ impl RaftNode {
             && message.index > raft.raft_log.last_index();
         if is_excess {
             // no entry has the term 0
-            let (from, to, term, index) = (raft.id, message.from, raft.term, message.index);
+            let from = raft.id;
+            let to = message.from;
+            let term = raft.term;
+            let index = message.index;
             let mut append = eraftpb::Message { from, to, term, index, log_term: 0, ..Default::default() };
             append.set_msg_type(MessageType::MsgAppend);
             raft.msgs.push(append);

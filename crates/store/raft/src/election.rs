@@ -49,7 +49,9 @@ impl RaftNode {
 
     /// Sets the random election timeout: a function of the seed and of what happened so far, so that runs can be repeated.
     fn randomize_election_timeout(&mut self) -> usize {
-        let (id, candidacy, raft) = (self.id(), &mut self.candidacy, &mut self.node.raft);
+        let id = self.id();
+        let candidacy = &mut self.candidacy;
+        let raft = &mut self.node.raft;
         if raft.state != candidacy.role {
             candidacy.role_changes += 1;
             candidacy.role = raft.state;

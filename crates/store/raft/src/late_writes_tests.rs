@@ -158,7 +158,8 @@ fn put(log: &mut Vec<Entry>, entries: &[Entry]) {
 
 #[test]
 fn members_with_slow_disks_never_disagree() {
-    let (mut applied, mut elections) = (0, 0);
+    let mut applied = 0;
+    let mut elections = 0;
     for seed in 0..SEEDS {
         let mut cluster = Cluster::new(mix(seed), if seed % 4 == 0 { 5 } else { 3 });
         for _ in 0..STEPS {

@@ -10,7 +10,9 @@ fn single_voter() -> LogStart {
 
 /// Processes everything, with writes that are durable at once. Returns what was sent, written and committed.
 fn run(node: &mut RaftNode) -> (Vec<Message>, Vec<Entry>, Vec<Entry>) {
-    let (mut sent, mut written, mut committed) = (vec![], vec![], vec![]);
+    let mut sent = vec![];
+    let mut written = vec![];
+    let mut committed = vec![];
     while node.has_ready() {
         let ready = node.ready();
         sent.extend(ready.messages);

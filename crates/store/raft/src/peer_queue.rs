@@ -32,7 +32,8 @@ impl<T> PeerQueue<T> {
 
     /// Takes the oldest messages that together have at most `bytes_max`; a larger one alone.
     pub fn take_batch(&mut self, bytes_max: usize) -> Vec<T> {
-        let (mut batch, mut taken) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut taken = 0;
         while let Some((bytes, message)) =
             self.messages.pop_front_if(|(next, _)| taken == 0 || taken + *next <= bytes_max)
         {

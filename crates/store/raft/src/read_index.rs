@@ -175,7 +175,8 @@ mod tests {
 
     #[test]
     fn a_response_is_only_used_for_readers_that_came_before_its_request() {
-        let (mut node, mut reads) = (single_voter(), ReadIndexBatcher::new(REPEAT));
+        let mut node = single_voter();
+        let mut reads = ReadIndexBatcher::new(REPEAT);
         let now = Duration::from_secs(1);
         assert_eq!(reads.next_request(now), NextRequest::For(1), "a single reader does not wait");
         reads.request(&mut node, vec!['a', 'b', 'c'], |reader| *reader != 'b', now);
@@ -191,7 +192,8 @@ mod tests {
 
     #[test]
     fn a_late_response_still_counts() {
-        let (mut node, mut reads) = (single_voter(), ReadIndexBatcher::new(REPEAT));
+        let mut node = single_voter();
+        let mut reads = ReadIndexBatcher::new(REPEAT);
         let mut now = Duration::from_secs(1);
         reads.request(&mut node, vec!['a'], |_| true, now);
         let late = responses(&mut node)[0];
@@ -211,7 +213,8 @@ mod tests {
 
     #[test]
     fn after_many_readers_the_next_request_waits_for_as_many_or_briefly() {
-        let (mut node, mut reads) = (single_voter(), ReadIndexBatcher::new(REPEAT));
+        let mut node = single_voter();
+        let mut reads = ReadIndexBatcher::new(REPEAT);
         let now = Duration::from_secs(1);
         for (readers, pause) in [(100, 400 * MICRO), (5_000, PAUSE_MAX)] {
             reads.request(&mut node, vec![(); readers], |()| true, now);

@@ -90,7 +90,8 @@ impl RaftNode {
     pub(crate) fn track_catching_up(&mut self) {
         let raft = &self.node.raft;
         let members = raft.prs();
-        let (catching_up, slack) = (&mut self.retention.catching_up, self.retention.limits.entries_slack);
+        let catching_up = &mut self.retention.catching_up;
+        let slack = self.retention.limits.entries_slack;
         catching_up.retain(|id| raft.state == StateRole::Leader && members.get(*id).is_some());
         if raft.state != StateRole::Leader {
             return;

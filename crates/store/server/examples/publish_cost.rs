@@ -51,9 +51,12 @@ fn measure(watchers: usize, per_stream: usize, pause: Duration) {
         WatchSettings { progress_interval: Duration::from_secs(600), fragment_bytes: 2 << 20 },
     );
     let stop = Arc::new(AtomicBool::new(false));
-    let (bytes, frames) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+    let bytes = Arc::new(AtomicU64::new(0));
+    let frames = Arc::new(AtomicU64::new(0));
     let edge = {
-        let (stop, bytes, frames) = (Arc::clone(&stop), Arc::clone(&bytes), Arc::clone(&frames));
+        let stop = Arc::clone(&stop);
+        let bytes = Arc::clone(&bytes);
+        let frames = Arc::clone(&frames);
         std::thread::spawn(move || receive(&service, watchers, per_stream, &stop, &bytes, &frames))
     };
     while (hub.stats().watchers.load(Ordering::Relaxed) as usize) < watchers {
@@ -96,10 +99,12 @@ fn receive(
         for _ in 0..watchers.div_ceil(per_stream) {
             let mut stream = service.inside();
             for _ in 0..per_stream {
-                let (key, range_end) = (Bytes::from_static(b"k/"), Bytes::from_static(b"k0"));
+                let key = Bytes::from_static(b"k/");
+                let range_end = Bytes::from_static(b"k0");
                 stream.create(pb::WatchCreateRequest { key, range_end, ..Default::default() });
             }
-            let (bytes, frames) = (Arc::clone(bytes), Arc::clone(frames));
+            let bytes = Arc::clone(bytes);
+            let frames = Arc::clone(frames);
             tokio::spawn(async move {
                 while let Some(Ok(frame)) = stream.next().await {
                     bytes.fetch_add(frame.len() as u64, Ordering::Relaxed);
@@ -116,7 +121,8 @@ fn receive(
 
 /// Publishes `count` events. Returns the total and the longest duration of the calls.
 fn publish(hub: &WatchHub, count: i64, pause: Duration) -> (Duration, Duration) {
-    let (mut spent, mut worst) = (Duration::ZERO, Duration::ZERO);
+    let mut spent = Duration::ZERO;
+    let mut worst = Duration::ZERO;
     for revision in 2..2 + count {
         let kv = KeyValue {
             key: format!("k/{revision:08}").into(),

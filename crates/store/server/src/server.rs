@@ -249,7 +249,8 @@ fn run_maintenance(store: &Store, config: &Config) -> Result<(JoinHandle<()>, on
     let (published, ready) = std::sync::mpsc::sync_channel(1);
     let has_peers = store.read(|state| state.members().len()) > 1;
     let ending = store.shared().ending.watch();
-    let (store, config) = (store.as_system(), config.clone());
+    let store = store.as_system();
+    let config = config.clone();
     let maintenance = move || {
         let local = tokio::task::LocalSet::new();
         local.block_on(&runtime, async move {

@@ -91,7 +91,9 @@ impl Store {
 
     /// Returns this handle while the member exists. For whatever the member itself contains.
     pub(crate) fn weak(&self) -> impl Fn() -> Option<Self> + Send + use<> {
-        let (shared, rules, caller) = (Arc::downgrade(&self.shared), self.rules.clone(), self.caller.clone());
+        let shared = Arc::downgrade(&self.shared);
+        let rules = self.rules.clone();
+        let caller = self.caller.clone();
         move || Some(Self { shared: shared.upgrade()?, rules: rules.clone(), caller: caller.clone() })
     }
 

@@ -139,7 +139,8 @@ impl Client {
             self.seen.extend(answer.pairs.iter().map(|pair| (pair.key, *pair)));
         }
         // The history checks use nanoseconds.
-        let (asked, answered) = (sent * 1000, now * 1000);
+        let asked = sent * 1000;
+        let answered = now * 1000;
         Ok(Some(Op { client: self.number, call, serializable, asked, answered, outcome }))
     }
 }

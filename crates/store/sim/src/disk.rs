@@ -151,7 +151,8 @@ impl Disk {
 
     /// Bytes of entries in the log that the durable tables contain too.
     pub(crate) fn bytes_before_tables(&self) -> usize {
-        let (applied, entries) = (self.durable_applied().0, self.replay().entries);
+        let applied = self.durable_applied().0;
+        let entries = self.replay().entries;
         entries.iter().filter(|entry| entry.index <= applied).map(|entry| entry.data.len()).sum()
     }
 

@@ -16,7 +16,8 @@ const FLOOD_REQUESTS: usize = 4;
 
 /// Injects one random fault.
 pub(crate) fn inject_random(sim: &mut Simulation) -> Result<()> {
-    let (one, other) = (sim.random_member(), sim.random_member());
+    let one = sim.random_member();
+    let other = sim.random_member();
     let target = if sim.rng.below(3) == 0 { Target::Leader } else { Target::Member(one) };
     let time = 1_000 + sim.rng.below(500_000);
     let power_cut = sim.rng.below(2) == 0;
@@ -124,7 +125,9 @@ fn members_of(sim: &Simulation, target: Target) -> Vec<u64> {
 }
 
 fn execute_on(sim: &mut Simulation, step: Step, id: u64) -> Result<()> {
-    let (now, room, leader) = (sim.now, sim.rng.below(3_000), sim.leader());
+    let now = sim.now;
+    let room = sim.rng.below(3_000);
+    let leader = sim.leader();
     let Some(member) = sim.members.get_mut(&id) else { return Ok(()) };
     match step {
         Step::FillDisk(_) => member.disk.room = Some(room),
@@ -198,7 +201,8 @@ fn flood(sim: &mut Simulation, time: u64) -> Result<()> {
     let compare = Compare { keys, result: CompareResult::Equal, target: CompareTarget::Version(0) };
     let command = Command::Txn(Txn { compare: vec![compare], ..Txn::default() }).encode();
     for _ in 0..FLOOD_REQUESTS {
-        let (to, request) = (sim.random_member(), sim.next_request_id());
+        let to = sim.random_member();
+        let request = sim.next_request_id();
         sim.send_request(to, request, Request::Propose { command: command.clone(), change: None })?;
     }
     time.checked_sub(TICK).into_iter().for_each(|rest| sim.later(TICK, Step::Flood(rest)));
@@ -230,7 +234,8 @@ fn lose_data(sim: &mut Simulation, one: u64) -> Result<()> {
 /// A member that has never heard of another one would record the wrong disk, and refuse the right one afterwards.
 fn has_everyone_met(sim: &Simulation) -> bool {
     let knows = |member: &Member, other: u64| {
-        let (other, roster) = (MemberId(other), member.disk.roster.as_deref());
+        let other = MemberId(other);
+        let roster = member.disk.roster.as_deref();
         roster.is_some_and(|roster| roster.own == other || roster.known.contains_key(&other))
     };
     let has_met_all =

@@ -28,7 +28,8 @@ impl Holder {
             return Request::Renew(id);
         }
 
-        let (id, secs) = (LeaseId(request as i64), 1 + rng.below(3));
+        let id = LeaseId(request as i64);
+        let secs = 1 + rng.below(3);
         self.lease = Some((id, secs * SECOND));
         Request::Propose {
             command: Command::LeaseGrant { id, ttl_secs: (secs * scale.0) as i64 }.encode(),

@@ -221,7 +221,8 @@ impl World<'_> {
 
     fn elect(&mut self, index: usize) {
         let running = (0..HOSTS).filter(|host| self.store_at(*host) == Some(index)).count();
-        let (tick, store) = (self.tick, &mut self.stores[index]);
+        let tick = self.tick;
+        let store = &mut self.stores[index];
         store.majority_since = (running > store.hosts.len() / 2).then(|| store.majority_since.unwrap_or(tick));
         if self.has_quorum(index) {
             self.stores[index].last_quorum = tick;
@@ -255,11 +256,13 @@ impl World<'_> {
         let neighbors = self.list_neighbors(host);
         let mut found = Vec::new();
         for &(other_host, other, contact) in &neighbors {
-            let (url, cluster) = (other_host.to_string(), self.stores[other].cluster());
+            let url = other_host.to_string();
+            let cluster = self.stores[other].cluster();
             found.extend(self.ask(other_host).map(|credentials| OtherStore { url, cluster, contact, credentials }));
         }
 
-        let (own, now) = (self.view(index), self.uptime(host));
+        let own = self.view(index);
+        let now = self.uptime(host);
         let Host { volume: Some(volume), process: Some(process), .. } = &mut self.hosts[host] else { return Ok(()) };
         let was_blocked = process.guard.block().is_some();
         let was_late = matches!(volume.arrival, Arrival::Late(_));
@@ -325,7 +328,8 @@ impl World<'_> {
     }
 
     fn ask(&mut self, host: usize) -> Option<Credentials> {
-        let (own, now) = (self.view(self.store_at(host)?), self.uptime(host));
+        let own = self.view(self.store_at(host)?);
+        let now = self.uptime(host);
         Some(self.hosts[host].process.as_mut()?.guard.observe(&own, now))
     }
 

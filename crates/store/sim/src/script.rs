@@ -201,7 +201,8 @@ mod tests {
     fn scripts_are_parsed_or_rejected() {
         let text = "# x\nmembers 5\nat 4 ms: power-cut leader, back after 20 ms\nexpect: a b\ndetects: LosesWrites\n";
         let crash = Step::Crash { target: Target::Leader, power_cut: true, back_after: 20_000 };
-        let (steps, detects) = (vec![(4_000, crash)], vec![(Flaw::LosesWrites, String::new())]);
+        let steps = vec![(4_000, crash)];
+        let detects = vec![(Flaw::LosesWrites, String::new())];
         let expected = Script { members: 5, steps, expected: vec!["a b".into()], detects, ..Script::default() };
         assert_eq!(Script::parse(text).unwrap(), expected);
         for invalid in ["at 4: heal", "at 4 ms: help", "kill 1", "at 4 ms: kill x, back after 1 ms", "detects: it"] {

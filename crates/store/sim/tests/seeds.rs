@@ -53,7 +53,8 @@ fn the_data_wins_against_rival_stores() {
 #[test]
 fn the_same_seed_gives_the_same_run() {
     for seed in [3, 14, 15] {
-        let (first, second) = (eyrie_sim::run_traced(seed).unwrap(), eyrie_sim::run_traced(seed).unwrap());
+        let first = eyrie_sim::run_traced(seed).unwrap();
+        let second = eyrie_sim::run_traced(seed).unwrap();
         assert!(first.trace.len() > 50_000, "a short trace: {}", first.trace.len());
         assert_eq!(first, second, "seed {seed}");
     }
@@ -99,7 +100,8 @@ fn scripted_faults_violate_no_guarantee() {
 /// With a planted flaw, a script fails for the reason that it names.
 #[test]
 fn scripts_detect_their_flaws() {
-    let (mut undetected, mut detected) = (Vec::new(), Vec::new());
+    let mut undetected = Vec::new();
+    let mut detected = Vec::new();
     for (name, script) in scripts() {
         for (flaw, text) in eyrie_sim::flaws_of_script(&script).unwrap() {
             let run = |seed| eyrie_sim::run_script_with_flaw(seed, &script, flaw).unwrap();
@@ -132,7 +134,10 @@ fn run_seeds(part: u64) {
     }
     let count = std::env::var("EYRIE_SEEDS").ok().and_then(|count| count.parse().ok());
     let count = count.unwrap_or(SEEDS[usize::from(std::env::var_os("EYRIE_LONG").is_some())]);
-    let (mut entries, mut starts, mut unknown, mut promises) = (0, 0, 0, 0);
+    let mut entries = 0;
+    let mut starts = 0;
+    let mut unknown = 0;
+    let mut promises = 0;
     let mut failed = Vec::new();
     for seed in (1..=count).filter(|seed| seed % PARTS == part) {
         match eyrie_sim::run(seed) {

@@ -106,9 +106,11 @@ fn main() {
     view.scan(Position::default(), Position::default(), visit).unwrap();
     println!("scan alone               {:8.1} ms", start.elapsed().as_secs_f64() * 1e3);
     let before = resident();
-    let (start, cpu) = (Instant::now(), cpu_ns());
+    let start = Instant::now();
+    let cpu = cpu_ns();
     let opened = State::open(tables).unwrap();
-    let (wall, cpu) = (start.elapsed().as_secs_f64() * 1e3, (cpu_ns() - cpu) as f64 / 1e6);
+    let wall = start.elapsed().as_secs_f64() * 1e3;
+    let cpu = (cpu_ns() - cpu) as f64 / 1e6;
     println!("open, {} keys       {wall:8.1} ms, of which {cpu:.1} on a core", opened.key_count());
     println!("memory for each key      {:8.0} bytes", (resident() - before) as f64 / KEYS as f64);
 

@@ -126,7 +126,8 @@ impl<T: Tables> State<T> {
     pub fn compaction_step(&mut self, keys_max: usize) -> Result<Progress, FatalError> {
         let Some(scan) = &mut self.compaction.scan else { return Ok(Progress::default()) };
         let target = scan.target;
-        let (keys_max, collected_max) = (keys_max.max(1), self.compaction.collected_max);
+        let keys_max = keys_max.max(1);
+        let collected_max = self.compaction.collected_max;
         if !scan.dropping {
             let mut removed = Vec::new();
             scan.cursor = self.index.compact(target.0, scan.cursor.as_deref(), keys_max, &mut removed);
@@ -140,7 +141,8 @@ impl<T: Tables> State<T> {
             change.ops.extend(std::iter::from_fn(next).take(keys_max.saturating_mul(DROPS_PER_KEY)));
             scan.dropping = scan.visited || !scan.collected.is_empty();
         }
-        let (dropped, done) = (change.ops.len(), scan.is_done());
+        let dropped = change.ops.len();
+        let done = scan.is_done();
         if done {
             let value = revision_bytes(Position::start_of(target));
             change.ops.push(TableOp::Put {

@@ -98,7 +98,8 @@ impl<T: Tables> State<T> {
         raised: Option<Position>,
     ) -> Result<HashPlan<T::Records>, RequestError> {
         let revision = self.readable(revision)?;
-        let (compacted, raised) = (self.compacted(), raised.filter(|at| at.main <= revision.0));
+        let compacted = self.compacted();
+        let raised = raised.filter(|at| at.main <= revision.0);
         let kept = compacted.map_or_else(Vec::new, |compacted| self.kept(compacted.0, revision.0, raised.is_some()));
         Ok(HashPlan { records: self.tables.records(), revision, compacted, current: self.revision, kept, raised })
     }

@@ -49,7 +49,8 @@ impl<T: Tables> State<T> {
 }
 
 fn load_history(records: &impl Records) -> Result<IndexBuilder, FatalError> {
-    let (mut older, mut newer) = (Half::default(), Half::default());
+    let mut older = Half::default();
+    let mut newer = Half::default();
     records.scan_halves(&mut |at, tombstone, bytes| older.add(at, tombstone, bytes), &mut |at, tombstone, bytes| {
         newer.add(at, tombstone, bytes)
     })?;
@@ -107,7 +108,9 @@ fn rows<T: Tables>(
 
 /// The progress of compaction, and the position of a raised revision.
 fn load_marks<T: Tables>(tables: &T) -> Result<(Compaction, Option<Position>), FatalError> {
-    let (mut scheduled, mut finished, mut raised) = (None, None, None);
+    let mut scheduled = None;
+    let mut finished = None;
+    let mut raised = None;
     rows(tables, Bucket::Meta, |key, value| {
         let mark = match key {
             record::META_COMPACT_SCHEDULED => &mut scheduled,
@@ -169,7 +172,8 @@ fn load_cluster<T: Tables>(tables: &T) -> Result<Cluster, FatalError> {
 }
 
 fn load_auth<T: Tables>(tables: &T) -> Result<Auth, FatalError> {
-    let (mut enabled, mut revision) = (false, AuthRevision(0));
+    let mut enabled = false;
+    let mut revision = AuthRevision(0);
     rows(tables, Bucket::Auth, |key, value| {
         match key {
             record::AUTH_ENABLED => enabled = value == [1],
@@ -181,7 +185,8 @@ fn load_auth<T: Tables>(tables: &T) -> Result<Auth, FatalError> {
         }
         Ok(())
     })?;
-    let (mut users, mut roles) = (Vec::new(), Vec::new());
+    let mut users = Vec::new();
+    let mut roles = Vec::new();
     rows(tables, Bucket::AuthUsers, |key, value| {
         let user = auth::User::decode(value)?;
         if key != user.name.as_bytes() {

@@ -53,7 +53,8 @@ impl<R: Records> PartPlan<R> {
     /// [`TableFault`] if a record is corrupt or missing.
     pub fn run(self, pairs_max: usize, bytes_max: usize, keys_only: bool) -> Result<RangePart, TableFault> {
         let Self { records, keys, found, rest } = self;
-        let (mut kvs, mut bytes) = (Vec::with_capacity(found.len().min(pairs_max)), 0);
+        let mut kvs = Vec::with_capacity(found.len().min(pairs_max));
+        let mut bytes = 0;
         for at in &found {
             if kvs.len() == pairs_max || bytes >= bytes_max {
                 break;
@@ -126,7 +127,8 @@ mod tests {
             let whole = whole.run().unwrap();
             for (keys_max, pairs_max, bytes_max) in [(1, 9, 999), (7, 3, 999), (7, 9, 1), (50, 50, 200), (50, 50, 9999)]
             {
-                let (mut rest, mut kvs) = (Some(keys.clone()), Vec::new());
+                let mut rest = Some(keys.clone());
+                let mut kvs = Vec::new();
                 while let Some(keys) = rest.take() {
                     let part = state.plan_part(keys, revision, keys_max).run(pairs_max, bytes_max, false).unwrap();
                     assert!(part.kvs.len() <= pairs_max.min(keys_max));
@@ -135,7 +137,8 @@ mod tests {
                     rest = part.rest;
                 }
                 assert_eq!(kvs, whole.kvs, "{keys:?} in parts of {keys_max}, {pairs_max}, {bytes_max}");
-                let (mut rest, mut count) = (Some(keys.clone()), 0);
+                let mut rest = Some(keys.clone());
+                let mut count = 0;
                 while let Some(keys) = rest.take() {
                     let counted = state.count_part(&keys, revision, keys_max);
                     count += counted.0;

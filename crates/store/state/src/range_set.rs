@@ -80,7 +80,8 @@ mod tests {
         /// Compares with a plain set of one-letter keys. After the last letter there are only longer keys.
         #[test]
         fn ranges_equal_a_set_of_keys(spans in prop::collection::vec((b'a'..b'h', prop::option::of(b'a'..=b'h')), 0..12)) {
-            let (mut set, mut keys) = (RangeSet::default(), [false; 8]);
+            let mut set = RangeSet::default();
+            let mut keys = [false; 8];
             for (from, to) in spans {
                 if to.is_some_and(|to| to <= from) {
                     continue;
@@ -99,7 +100,8 @@ mod tests {
                     prop_assert_eq!(set.contains_range(&name(from), Some(&name(to))), held);
                 }
             }
-            let (starts, ends) = (set.0.keys().skip(1), set.0.values());
+            let starts = set.0.keys().skip(1);
+            let ends = set.0.values();
             prop_assert!(starts.zip(ends).all(|(start, end)| end.as_ref().is_some_and(|end| end < start)), "{:?}", set);
         }
     }

@@ -232,7 +232,8 @@ pub fn alarm_key(alarm: Alarm) -> Vec<u8> {
 /// # Errors
 /// A field is invalid.
 pub fn parse_alarm_key(bytes: &[u8]) -> Result<Alarm, RowError> {
-    let (mut member, mut kind) = (0, 0);
+    let mut member = 0;
+    let mut kind = 0;
     let mut reader = Reader { bytes, at: 0 };
     while let Some(field) = reader.field()? {
         match field {

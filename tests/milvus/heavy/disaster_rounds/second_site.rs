@@ -20,7 +20,8 @@ fn rows_return_from_the_replica_with_a_rotated_key() -> Result<()> {
     let replica = format!("{{url: 's3://replica/milvus', endpoint: '{}'}}", second.endpoint());
     let first_site =
         format!("archive: 's3://backups/milvus'\nreplicas: [{{name: far, every: 1s, archive: {replica}}}]");
-    let (old, new) = (make_key(machine, "old.key")?, make_key(machine, "new.key")?);
+    let old = make_key(machine, "old.key")?;
+    let new = make_key(machine, "new.key")?;
 
     restart_agent(machine, &first_site, &old)?;
     deployment.create("birds", 2)?;

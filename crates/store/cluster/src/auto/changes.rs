@@ -66,7 +66,8 @@ pub fn next_join_step(members: &[Member], request: &JoinRequest<'_>) -> Result<S
             Err(JoinRefusal::TooManyLearners)
         }
         None => {
-            let (id, peer_urls) = (request.new_id, request.peer_urls.to_vec());
+            let id = request.new_id;
+            let peer_urls = request.peer_urls.to_vec();
             let learner = Member { id, name: String::new(), peer_urls, client_urls: vec![], learner: true };
             let change = MembershipChange { member: id.0, vote: VoteChange::Learner };
             Ok(Step::Propose(Command::MemberAdd(learner), Some(change)))

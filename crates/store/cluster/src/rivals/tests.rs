@@ -77,7 +77,8 @@ fn a_member_with_data_stops_only_for_its_successor() {
 
 #[test]
 fn a_store_that_is_restored_beside_a_running_one_yields_and_replaces_nothing() {
-    let (mut old, mut restored) = (Member::established(), Member::new(false));
+    let mut old = Member::established();
+    let mut restored = Member::new(false);
     old.check(0, None);
     let new_successor = Credentials { new_for: Some(Duration::from_secs(1)), ..successor() };
     assert_eq!(old.check(5, Some((AtMemberAddress, new_successor))), None);

@@ -59,7 +59,8 @@ fn fish<R>(root: &'static Command<R>) -> String {
     let quoted = |text: &str| text.replace('\\', "\\\\").replace('\'', "\\'");
     let mut script = String::new();
     for path in paths(root) {
-        let (command, condition) = (path.command(), path.names_below_root());
+        let command = path.command();
+        let condition = path.names_below_root();
         let others: Vec<&str> = command.listed().map(|child| child.name).collect();
         let when = if path.is_root() {
             "__fish_use_subcommand".to_owned()

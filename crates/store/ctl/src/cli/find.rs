@@ -91,7 +91,8 @@ fn unknown<R>(root: &Command<R>, word: &str) -> String {
 
 /// The Levenshtein distance between two words, ignoring case.
 fn distance(one: &str, other: &str) -> usize {
-    let (one, other) = (one.to_lowercase(), other.to_lowercase());
+    let one = one.to_lowercase();
+    let other = other.to_lowercase();
     let mut row: Vec<usize> = (0..=other.chars().count()).collect();
     for (i, a) in one.chars().enumerate() {
         let mut diagonal = row[0];

@@ -47,7 +47,8 @@ pub(crate) async fn perf(mut context: Context) -> CommandResult {
     let clients = clients(&mut context, &link, load.clients).await?;
     let ends = Instant::now() + Duration::from_secs(PERF_SECS);
     let (sender, puts) = mpsc::channel(load.clients);
-    let (first, pause) = (Instant::now(), Duration::from_secs_f64(1.0 / load.limit as f64));
+    let first = Instant::now();
+    let pause = Duration::from_secs_f64(1.0 / load.limit as f64);
     let feed = {
         let prefix = prefix.clone();
         tokio::spawn(async move {
@@ -139,7 +140,8 @@ pub(crate) async fn datascale(mut context: Context) -> CommandResult {
     ));
     let (sender, puts) = mpsc::channel(load.clients);
     let feed = {
-        let (prefix, limit) = (prefix.clone(), load.limit);
+        let prefix = prefix.clone();
+        let limit = load.limit;
         tokio::spawn(async move {
             for n in 1..=limit {
                 if sender.send(random_put(&prefix, 512, 512)).await.is_err() {

@@ -70,7 +70,8 @@ pub(crate) async fn del(mut context: Context) -> CommandResult {
     let request = range::del(&context.parsed)?;
     if context.parsed.args.len() == 2 && !context.parsed.bool("range") {
         // two words are easily meant as two keys
-        let (first, end) = (quote(&request.key), quote(&request.range_end));
+        let first = quote(&request.key);
+        let end = quote(&request.range_end);
         error_line(format!(
             "Warning: ALL keys from {first} up to {end} will be deleted in {} seconds. Press Ctrl-C to cancel; --range skips this delay.",
             RANGE_DELAY.as_secs()

@@ -56,7 +56,8 @@ struct Names {
 
 impl Names {
     fn new(context: &Context) -> Result<Names, Failure> {
-        let (prefix, to) = (context.parsed.bytes("prefix"), context.parsed.bytes("dest-prefix"));
+        let prefix = context.parsed.bytes("prefix");
+        let to = context.parsed.bytes("dest-prefix");
         match (context.parsed.bool("no-dest-prefix"), to.is_empty()) {
             (true, false) => {
                 Err(Failure::args("`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one"))

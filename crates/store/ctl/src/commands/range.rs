@@ -27,7 +27,8 @@ fn everything() -> (Bytes, Bytes) {
 /// The range given by the key, the optional range end, and the flags `--prefix` and `--from-key`.
 fn range(parsed: &Parsed) -> Result<(Bytes, Bytes), Failure> {
     let key = &parsed.args[0];
-    let (prefix, from_key) = (parsed.bool("prefix"), parsed.bool("from-key"));
+    let prefix = parsed.bool("prefix");
+    let from_key = parsed.bool("from-key");
     if parsed.args.len() > 1 && (prefix || from_key) {
         return Err(Failure::args(TOO_MANY));
     }

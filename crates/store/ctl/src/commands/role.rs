@@ -103,7 +103,8 @@ pub(crate) async fn revoke_permission(mut context: Context) -> CommandResult {
 
 /// The range given by the arguments from index `at` on and the flags.
 fn range(parsed: &Parsed, at: usize) -> Result<(Bytes, Bytes), Failure> {
-    let (prefix, from_key) = (parsed.bool("prefix"), parsed.bool("from-key"));
+    let prefix = parsed.bool("prefix");
+    let from_key = parsed.bool("from-key");
     let key = &parsed.args[at];
     if prefix && from_key {
         return Err(Failure::args("--from-key and --prefix flags are mutually exclusive"));

@@ -114,7 +114,9 @@ async fn receive(client: &Client, deadline: Deadline, mut file: File) -> Result<
         &[("endpoint", client.endpoints()[0].typed())],
     );
     let mut stream = opened.map_err(refused)?.into_inner();
-    let (mut hasher, mut tail, mut len) = (Sha256::new(), Vec::new(), 0u64);
+    let mut hasher = Sha256::new();
+    let mut tail = Vec::new();
+    let mut len = 0u64;
     let bar = crate::progress_bar();
     while let Some(chunk) = stream.message().await.map_err(refused)? {
         file.write_all(&chunk.blob).map_err(|error| format!("could not write the snapshot ({error})"))?;

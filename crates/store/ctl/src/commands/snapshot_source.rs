@@ -18,7 +18,8 @@ const ADVICE: &str = "Nothing was saved. To save the data of one member anyway, 
 pub(super) async fn choose(link: &Link) -> Result<Address, String> {
     let mut requests = JoinSet::new();
     for endpoint in link.client.endpoints().iter().cloned() {
-        let (client, deadline) = (link.client.to_endpoint(endpoint.clone()), link.deadline());
+        let client = link.client.to_endpoint(endpoint.clone());
+        let deadline = link.deadline();
         requests.spawn(async move { (endpoint, examine(&client, deadline).await) });
     }
 

@@ -94,7 +94,8 @@ pub(crate) async fn passwd(mut context: Context) -> CommandResult {
 /// `user grant-role NAME ROLE`
 pub(crate) async fn grant_role(mut context: Context) -> CommandResult {
     context.require_args(2, "user grant command requires user name and role name as its argument")?;
-    let (user, role) = (context.parsed.arg(0), context.parsed.arg(1));
+    let user = context.parsed.arg(0);
+    let role = context.parsed.arg(1);
     let link = context.connect().await?;
     let request = AuthUserGrantRoleRequest { user: user.clone(), role: role.clone() };
     let reply = link.client.call(None, Repeat::Write, request).await?;
@@ -104,7 +105,8 @@ pub(crate) async fn grant_role(mut context: Context) -> CommandResult {
 /// `user revoke-role NAME ROLE`
 pub(crate) async fn revoke_role(mut context: Context) -> CommandResult {
     context.require_args(2, "user revoke-role requires user name and role name as its argument")?;
-    let (user, role) = (context.parsed.arg(0), context.parsed.arg(1));
+    let user = context.parsed.arg(0);
+    let role = context.parsed.arg(1);
     let link = context.connect().await?;
     let request = AuthUserRevokeRoleRequest { name: user.clone(), role: role.clone() };
     let reply = link.client.call(None, Repeat::Write, request).await?;

@@ -75,7 +75,8 @@ pub fn parse(text: &str) -> Result<Duration, ParseError> {
 
 /// The nanoseconds in the digits after a decimal point, with Go's arithmetic: digits beyond 63 bits are ignored.
 fn fraction_nanos(digits: &str, unit_nanos: u64) -> u128 {
-    let (mut value, mut divisor) = (0i64, 1f64);
+    let mut value = 0i64;
+    let mut divisor = 1f64;
     for digit in digits.bytes().map(|digit| i64::from(digit - b'0')) {
         let Some(longer) = value.checked_mul(10).and_then(|value| value.checked_add(digit)) else { break };
         value = longer;

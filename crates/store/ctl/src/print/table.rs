@@ -86,7 +86,8 @@ mod tests {
 
     #[test]
     fn rows_become_lists_only_on_a_narrow_terminal() {
-        let (head, rows) = (["id", "name"], [vec!["1".into(), "a".into()], vec!["2".into(), "b".into()]]);
+        let head = ["id", "name"];
+        let rows = [vec!["1".into(), "a".into()], vec!["2".into(), "b".into()]];
         assert_eq!(fitted(&head, &rows, Some(12)), "ID    1\nNAME  a\n\nID    2\nNAME  b\n");
         assert_eq!([None, Some(13)].map(|width| fitted(&head, &rows, width)), [(); 2].map(|()| draw(&head, &rows)));
     }

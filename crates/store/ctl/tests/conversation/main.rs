@@ -39,7 +39,8 @@ fn both_say_the_same() {
 
 #[test]
 fn every_help_page_is_the_same() {
-    let (upstream_ctl, our_ctl) = (place::peer("etcdctl"), place::ours());
+    let upstream_ctl = place::peer("etcdctl");
+    let our_ctl = place::ours();
     let mut failures = Vec::new();
     for words in commands(&upstream_ctl) {
         let step = Step::raw(words.iter().cloned().chain(["--help".to_owned()]));
@@ -53,7 +54,8 @@ fn every_help_page_is_the_same() {
 
 #[test]
 fn encrypted_endpoints_need_trust() {
-    let (upstream_ctl, our_ctl) = (place::peer("etcdctl"), place::ours());
+    let upstream_ctl = place::peer("etcdctl");
+    let our_ctl = place::ours();
     let server = Server::start_encrypted();
     let all = place::credentials();
     let only = |names: &[&str]| -> Vec<String> {
@@ -98,7 +100,8 @@ fn commands(ctl: &Path) -> BTreeSet<Vec<String>> {
 
 fn compare(step: &Step, expected: &Outcome, said: &Outcome, failures: &mut Vec<String>) {
     if expected != said {
-        let (theirs, ours) = (expected.to_string(), said.to_string());
+        let theirs = expected.to_string();
+        let ours = said.to_string();
         let only = |one: &str, other: &str| {
             let lines: Vec<&str> = one.lines().filter(|line| !other.lines().any(|known| known == *line)).collect();
             lines.join("\n")

@@ -90,9 +90,10 @@ impl Server {
 
     fn start_with(name: &str, scheme: &str, flags: &[&str]) -> Server {
         let dir = tempfile::Builder::new().prefix(&format!("etcdctl-{name}-")).tempdir().expect("scratch directory");
-        let (client, peer_port) = (free_port(), free_port());
-        let (client_url, listen_peer) =
-            (format!("{scheme}://127.0.0.1:{client}"), format!("http://127.0.0.1:{peer_port}"));
+        let client = free_port();
+        let peer_port = free_port();
+        let client_url = format!("{scheme}://127.0.0.1:{client}");
+        let listen_peer = format!("http://127.0.0.1:{peer_port}");
         let log = std::fs::File::create(dir.path().join("etcd.log")).expect("log file");
         let process = Command::new(peer("etcd"))
             .args(["--name", "m1", "--data-dir"])

@@ -46,7 +46,8 @@ impl Database<File> {
             return Err(bad_page(self.meta().root, "the bucket that is to be changed does not exist"));
         }
         let root = new.page(&mut root)?;
-        let (file, page_size) = (self.source(), u64::from(self.meta().page_size));
+        let file = self.source();
+        let page_size = u64::from(self.meta().page_size);
         file.write_all_at(&new.bytes, self.meta().high_water * page_size)?;
         file.sync_all().map_err(crate::atomic::sync_failed)?;
 
@@ -84,7 +85,8 @@ impl NewPages {
 
     /// Adds a leaf page with its overflow and returns its id.
     fn page(&mut self, page: &mut PageBuilder) -> io::Result<u64> {
-        let (id, pages) = (self.next, page.len().max(PAGE_HEADER_LEN).div_ceil(self.page_size));
+        let id = self.next;
+        let pages = page.len().max(PAGE_HEADER_LEN).div_ceil(self.page_size);
         page.emit(PageHeader { id, flags: FLAG_LEAF, count: 0, overflow: (pages - 1) as u32 }, &mut self.bytes)?;
         self.next += pages as u64;
         self.bytes.resize(self.bytes.len().next_multiple_of(self.page_size), 0);
@@ -111,7 +113,8 @@ mod tests {
     fn a_bucket_can_be_replaced_repeatedly() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("db");
-        let (small, large) = (rows(&["a", "b"], 10), rows(&["a", "b", "c"], 3_000));
+        let small = rows(&["a", "b"], 10);
+        let large = rows(&["a", "b", "c"], 3_000);
         let plan = |rows: &[(Bytes, Bytes)]| BucketPlan::Small(rows.to_vec());
         let image =
             Image::plan(vec![("key".into(), plan(&large)), ("meta".into(), plan(&small)), ("z".into(), plan(&small))]);

@@ -127,7 +127,9 @@ impl TreePage {
     fn bounds(&self, index: usize) -> (usize, usize, usize) {
         let element = PAGE_HEADER_LEN + index * ELEMENT_LEN;
         if self.leaf {
-            let (pos, key, value) = (self.word(index, 1), self.word(index, 2), self.word(index, 3));
+            let pos = self.word(index, 1);
+            let key = self.word(index, 2);
+            let value = self.word(index, 3);
             (element + pos as usize, key as usize, value as usize)
         } else {
             (element + self.word(index, 0) as usize, self.word(index, 1) as usize, 0)

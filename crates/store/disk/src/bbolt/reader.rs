@@ -278,7 +278,8 @@ impl PageSet {
 
     /// Returns `false` if the page was already in the set.
     fn insert(&mut self, page: u64) -> bool {
-        let (word, bit) = ((page / 64) as usize, 1 << (page % 64));
+        let word = (page / 64) as usize;
+        let bit = 1 << (page % 64);
         let fresh = self.0[word] & bit == 0;
         self.0[word] |= bit;
         fresh

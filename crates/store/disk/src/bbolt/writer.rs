@@ -160,7 +160,8 @@ impl Image {
 
 /// Maximum number of pages of a tree with this extent, including all levels of branches.
 fn tree_pages_max(extent: Extent) -> u64 {
-    let (mut elements, mut bytes) = (extent.records, extent.records * ELEMENT_LEN as u64 + extent.bytes);
+    let mut elements = extent.records;
+    let mut bytes = extent.records * ELEMENT_LEN as u64 + extent.bytes;
     let mut pages = 0;
     loop {
         let nodes = nodes_max(elements, bytes);

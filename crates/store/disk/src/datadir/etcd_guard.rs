@@ -59,7 +59,8 @@ pub(crate) fn create(path: &Path) -> Result<(), Error> {
 ///
 /// Some file systems, such as NFS, cannot do that atomically. There, a crash may leave a directory with neither.
 pub(crate) fn swap(guarded: &Path, other: &Path) -> Result<(), Error> {
-    let (guard, folder) = (guarded.join(GUARD), other.join(GUARD));
+    let guard = guarded.join(GUARD);
+    let folder = other.join(GUARD);
     match renameat_with(CWD, &folder, CWD, &guard, RenameFlags::EXCHANGE) {
         Ok(()) => {}
         Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => {

@@ -45,7 +45,8 @@ pub(super) fn claim(data_dir: &Path, log: &Path) -> Result<LogLock, Error> {
         );
     }
 
-    let (file, path) = (log.join(OWNER), data_dir.canonicalize().map_err(at("resolve", data_dir))?);
+    let file = log.join(OWNER);
+    let path = data_dir.canonicalize().map_err(at("resolve", data_dir))?;
     let inode = fs::metadata(&path).map_err(at("read", &path))?.ino();
     let content = [format!("{inode} ").as_bytes(), path.as_os_str().as_bytes()].concat();
     let is_inside = log.canonicalize().is_ok_and(|log| log == path.join(WAL));
@@ -65,7 +66,9 @@ pub(super) fn claim(data_dir: &Path, log: &Path) -> Result<LogLock, Error> {
 /// [`ErrorKind::WrongDirectory`].
 pub(super) fn refuse_foreign(data_dir: &Path, log: &Path) -> Result<(), Error> {
     let Some(owner) = find_other_owner(data_dir, log) else { return Ok(()) };
-    let (data_dir, log, owner) = (data_dir.display(), log.display(), owner.display());
+    let data_dir = data_dir.display();
+    let log = log.display();
+    let owner = owner.display();
     let what = format!("the log in {log} belongs to the data directory {owner}, not to {data_dir}");
     Err(Error::new(ErrorKind::WrongDirectory, what).advise(format!(
         "if {data_dir} is a copy, copy the log's *.wal files to a directory of their own, and pass that with --wal-dir. If \
@@ -84,7 +87,9 @@ pub(super) fn refuse_unnamed(data_dir: &Path, log: &Path) -> Result<(), Error> {
     let other = read_owner(log).filter(|owner| !is_inside && !is_same_file(&owner.path, data_dir) && !was_moved(owner));
     let Some(owner) = other else { return Ok(()) };
 
-    let (data_dir, log, owner) = (data_dir.display(), log.display(), owner.path.display());
+    let data_dir = data_dir.display();
+    let log = log.display();
+    let owner = owner.path.display();
     let what = format!("the log in {log} was last used by the data directory {owner}, not by {data_dir}");
     Err(Error::new(ErrorKind::WrongDirectory, what).advise(format!(
         "if {data_dir} replaces that directory, pass --wal-dir {log}. If it is a copy, pass a copy of the log"

@@ -80,7 +80,8 @@ impl DataDir {
 
         atomic::create_dir(&quarantined).map_err(at("create", &quarantined))?;
         for name in [IDENTITY, PEERS] {
-            let (from, to) = (self.path.join(name), quarantined.join(name));
+            let from = self.path.join(name);
+            let to = quarantined.join(name);
             if from.exists() {
                 atomic::write(&to, &fs::read(&from).map_err(at("read", &from))?).map_err(at("write", &to))?;
             }
@@ -187,7 +188,8 @@ mod tests {
     fn quarantined_data_is_kept_and_the_directory_can_be_reused() {
         for external in [false, true] {
             let dir = tempfile::tempdir().unwrap();
-            let (path, wal) = (dir.path().join("data"), dir.path().join("log"));
+            let path = dir.path().join("data");
+            let wal = dir.path().join("log");
             let wal_dir = external.then_some(wal.as_path());
             let old = DataDir::create(&path, wal_dir, identity(7)).unwrap();
             fs::write(old.tables_path(), "tables").unwrap();

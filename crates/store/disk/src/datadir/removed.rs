@@ -108,7 +108,8 @@ mod tests {
     fn an_interrupted_move_is_completed_and_leaves_a_directory_for_a_new_member() {
         for is_external in [false, true] {
             let dir = tempfile::tempdir().unwrap();
-            let (path, log) = (dir.path().join("data"), dir.path().join("log"));
+            let path = dir.path().join("data");
+            let log = dir.path().join("log");
             let wal_dir = is_external.then_some(log.as_path());
             let identity = Identity { cluster: ClusterId(1), member: MemberId(2), name: "m".into() };
             let old = DataDir::create(&path, wal_dir, identity.clone()).unwrap();

@@ -95,7 +95,8 @@ mod tests {
     #[test]
     fn a_log_that_an_earlier_release_has_put_in_member_stays_there() {
         let root = tempfile::tempdir().unwrap();
-        let (path, log) = (root.path(), root.path().join(ETCD_WAL));
+        let path = root.path();
+        let log = root.path().join(ETCD_WAL);
         let identity = Identity { cluster: ClusterId(1), member: MemberId(2), name: "m".into() };
         let mut earlier = DataDir::create(path, None, identity).unwrap();
         fs::remove_file(path.join(GUARD)).unwrap();

@@ -35,7 +35,8 @@ pub(super) fn note_log_dir(kept: &Path, log: Option<&Path>) -> Result<(), Error>
 
 /// Writes the index of the database, that of the last entry, and the term.
 pub(super) fn note_log_end(kept: &Path, source: &EtcdDir) -> Result<(), Error> {
-    let (applied, path) = (source.applied.0, kept.join(LOG_END));
+    let applied = source.applied.0;
+    let path = kept.join(LOG_END);
     let last = source.tail.last().map_or(applied, |entry| entry.index);
     let term = source.tail.last().map_or(source.applied.1, |entry| entry.term).0.max(source.hard_state.term);
     let text = format!("{applied} {last} {term}\n");
@@ -47,7 +48,8 @@ pub(super) fn note_log_end(kept: &Path, source: &EtcdDir) -> Result<(), Error> {
 /// # Errors
 /// [`ErrorKind::WrongDirectory`], with the commands for both choices.
 pub fn refuse_later_use_by_etcd(dir: &Path, wants_adoption: bool) -> Result<(), Error> {
-    let (kept, moved_back) = (dir.join(BEFORE_ADOPTION), dir.join(MEMBER));
+    let kept = dir.join(BEFORE_ADOPTION);
+    let moved_back = dir.join(MEMBER);
     let own_log = read_identity(dir)?.and_then(|identity| identity.wal_dir);
     let has_log_in_member = own_log.as_deref().and_then(|log| find_in_member(dir, log)).is_some();
     let folder = if moved_back.is_dir() && !has_log_in_member && (wants_adoption || kept.is_dir()) {

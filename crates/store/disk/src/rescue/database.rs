@@ -226,7 +226,8 @@ pub(super) fn is_same_history(one: &History, other: &History) -> Option<bool> {
 pub(super) fn has_other_keys(one: &History, other: &History) -> bool {
     let changed_bytes = |(at, (_, record)): (&Position, &(bool, Bytes))| {
         let [one, other] = [record, &other.get(at)?.1].map(|record| record::key_value(record, true).ok());
-        let (one, other) = (one?, other?);
+        let one = one?;
+        let other = other?;
         let changed = one.key.iter().zip(&other.key).filter(|(one, other)| one != other).count();
         (one.mod_revision == other.mod_revision).then_some(changed + 2 * one.key.len().abs_diff(other.key.len()))
     };

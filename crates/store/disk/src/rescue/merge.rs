@@ -157,7 +157,8 @@ pub(super) fn check_same_store(directories: &[Directory]) -> Result<(), Error> {
             let is_same =
                 compare(one, other).map_err(|why| refuse(format!("{names} belong to different stores: {why}")))?;
             if is_same {
-                let (kept, joined) = (groups[first], groups[second]);
+                let kept = groups[first];
+                let joined = groups[second];
                 groups.iter_mut().filter(|group| **group == joined).for_each(|group| *group = kept);
             }
         }

@@ -178,7 +178,8 @@ impl Planner<'_> {
     fn replay_from_complete(&self, candidate: &Candidate) -> Result<Replay, FatalError> {
         let Candidate { database, disputed, .. } = candidate;
         let mut replay = Replay::of(self.format, database)?;
-        let (name, revision) = (&database.name, replay.revision());
+        let name = &database.name;
+        let revision = replay.revision();
         replay.notes.push(format!("revisions up to {revision} are from {name}"));
 
         let applied = self.log.entries_up_to(replay.position.0);

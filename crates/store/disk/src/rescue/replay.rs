@@ -124,7 +124,9 @@ impl Replay {
     /// Applies all remaining committed entries, although writes before them are missing. A transaction with conditions
     /// is skipped: on this state it could take the branch that it did not take.
     pub(super) fn advance_over_gaps(&mut self, log: &ClusterLog<'_>) -> Result<(), FatalError> {
-        let (mut lost, mut skipped, mut applied) = (0, 0, 0);
+        let mut lost = 0;
+        let mut skipped = 0;
+        let mut applied = 0;
         let first = self.position.0 + 1;
         loop {
             let later = log.committed.range(self.position.0 + 1..).next().map(|(index, entry)| (*index, *entry, true));

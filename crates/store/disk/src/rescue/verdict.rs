@@ -106,7 +106,8 @@ fn describe_later_writes(replay: &Replay, log: &ClusterLog<'_>, left_out: usize)
 
     // A majority has each acknowledged entry, so enough logs include one of them.
     let voters = replay.voters();
-    let (intact, needed) = (log.count_intact_ends(&voters), voters.len().div_ceil(2));
+    let intact = log.count_intact_ends(&voters);
+    let needed = voters.len().div_ceil(2);
     if voters.len() > 1 && intact < needed {
         missing.push(format!(
             "other members may have acknowledged later writes: the cluster had {} voting members. To be certain of all \

@@ -31,7 +31,8 @@ impl<S: Source> Export<S> {
     /// # Errors
     /// [`TableFault`] if the tables are corrupt.
     pub fn plan(source: S) -> Result<Self, TableFault> {
-        let (mut buckets, mut raised) = (Vec::new(), None);
+        let mut buckets = Vec::new();
+        let mut raised = None;
         for bucket in Bucket::ALL {
             let mut pairs = Vec::new();
             source.small(bucket, &mut |key, value| {
@@ -82,7 +83,8 @@ impl<S: Source> Export<S> {
         let hashing = Hashing { out, hash: Sha256::new() };
         let buffered = BufWriter::with_capacity(WRITE_BUFFER_LEN, hashing);
         let buffered = self.image.write(buffered, |_, sink| {
-            let (mut fault, mut raised) = (None, self.raised);
+            let mut fault = None;
+            let mut raised = self.raised;
             let read = self.source.history(&mut |at, tombstone, record| {
                 let (name, len) = position_key(at, tombstone);
                 let before = raised.take_if(|raised| *raised < at).map_or(Ok(()), |at| sink(&revision_bytes(at), &[]));

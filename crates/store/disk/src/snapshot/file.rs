@@ -155,7 +155,8 @@ impl SnapshotFile {
     /// # Errors
     /// If the file changes or cannot be read.
     pub fn status(&self) -> Result<Status, Error> {
-        let (total_size, version) = (self.database.size(), self.version);
+        let total_size = self.database.size();
+        let version = self.version;
         let mut status = Status { hash: 0, revision: 0, total_size, version };
         for name in self.database.buckets()? {
             status.hash = crc32c::crc32c_append(status.hash, &name);

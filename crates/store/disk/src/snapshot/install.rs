@@ -221,7 +221,9 @@ fn read_history(
     sender: &SyncSender<Batch>,
     empty: &Receiver<Batch>,
 ) -> Result<HistorySummary, Error> {
-    let (mut read, mut batch, mut taken) = (HistorySummary::default(), Batch::default(), true);
+    let mut read = HistorySummary::default();
+    let mut batch = Batch::default();
+    let mut taken = true;
     content.visit_history(&mut |at, tombstone, record| {
         if is_bump(record) {
             read.bumped_to = at.main;

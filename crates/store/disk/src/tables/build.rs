@@ -241,7 +241,8 @@ impl TablesBuilder {
     pub(super) fn finish_tables(&mut self, applied: (LogIndex, Term)) -> Result<(), TableFault> {
         self.write(Durability::None)?;
         self.header.applied = applied;
-        let (store, header) = (&self.store, &self.header);
+        let store = &self.store;
+        let header = &self.header;
         catch_storage_panic(&self.path, || {
             let mut w = store.db()?.begin_write()?;
             w.set_quick_repair(true);
@@ -261,7 +262,9 @@ impl TablesBuilder {
     /// Removes records that were dropped from the source after they were copied.
     pub(super) fn drop_records(&mut self, positions: &[Position]) -> Result<(), TableFault> {
         self.write(self.durability())?;
-        let (store, durability, mut header) = (&self.store, self.durability(), self.header);
+        let store = &self.store;
+        let durability = self.durability();
+        let mut header = self.header;
         catch_storage_panic(&self.path, || {
             let mut w = store.db()?.begin_write()?;
             w.set_durability(durability)?;
@@ -354,7 +357,8 @@ pub(super) fn drop_from(
         }
         return Ok(());
     }
-    let (low, high) = (format::key(*first), format::key(*last));
+    let low = format::key(*first);
+    let high = format::key(*last);
     let mut left = drops.iter().peekable();
     let swept = history.extract_from_if::<&[u8; KEY_LEN], _>(&low..=&high, move |key, _| {
         let at = format::position(key);

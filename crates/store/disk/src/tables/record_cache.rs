@@ -78,7 +78,9 @@ mod tests {
 
     #[test]
     fn a_record_is_found_only_at_its_position_and_from_its_commit_on() {
-        let (cache, at, record) = (RecordCache::default(), Position { main: 7, sub: 0 }, Bytes::from("pair"));
+        let cache = RecordCache::default();
+        let at = Position { main: 7, sub: 0 };
+        let record = Bytes::from("pair");
         cache.insert(at, LogIndex(10), &record);
 
         assert_eq!(cache.get(at, LogIndex(11)), Some(record));
@@ -103,7 +105,8 @@ mod tests {
 
     #[test]
     fn its_size_is_bounded() {
-        let (cache, record) = (RecordCache::default(), Bytes::from(vec![0; RECORD_BYTES_MAX]));
+        let cache = RecordCache::default();
+        let record = Bytes::from(vec![0; RECORD_BYTES_MAX]);
         let positions = || (0..2 * SLOTS as i64).map(|main| Position { main, sub: 0 });
         positions().for_each(|at| cache.insert(at, LogIndex(1), &record));
 

@@ -197,7 +197,8 @@ impl ReadTransaction {
 
     /// Returns a reader of the history from `from` to before `to`.
     pub(super) fn reader(&self, from: Position, to: Position) -> Result<HistoryReader<'_>, TableFault> {
-        let (low, high) = (format::key(from), format::key(to));
+        let low = format::key(from);
+        let high = format::key(to);
         let range = if low < high {
             Some(catch_storage_panic(self.store.path(), || Ok(self.history.range::<&[u8; KEY_LEN]>(&low..&high)?))?)
         } else {
@@ -214,7 +215,8 @@ impl ReadTransaction {
             let mut found = TableHeader::default();
             for row in self.small.iter()? {
                 let (key, value) = row?;
-                let (key, value) = (key.value(), value.value());
+                let key = key.value();
+                let value = value.value();
                 if let Err(e) = format::open(key, value) {
                     return Ok(Err(e));
                 }
@@ -280,7 +282,8 @@ impl ReadTransaction {
     }
 
     fn check_total(&self, found: ContentChecksum) -> Result<ContentChecksum, TableFault> {
-        let (records, sum) = (self.header.records, self.header.sum);
+        let records = self.header.records;
+        let sum = self.header.sum;
         if found == (ContentChecksum { records, sum }) {
             return Ok(found);
         }
@@ -294,7 +297,8 @@ impl ReadTransaction {
     /// Visits the pairs of a small bucket in key order.
     pub(super) fn bucket(&self, bucket: Bucket, visit: &mut dyn FnMut(&[u8], &[u8])) -> Result<(), TableFault> {
         let number = format::bucket_number(bucket);
-        let (low, high) = ([number], [number + 1]);
+        let low = [number];
+        let high = [number + 1];
         let path = self.store.path();
         let mut range = catch_storage_panic(path, || {
             Ok(self.small.range::<&[u8]>((Bound::Included(&low[..]), Bound::Excluded(&high[..])))?)
@@ -303,7 +307,8 @@ impl ReadTransaction {
             // Reading a value may also panic, if the page contains an invalid length.
             let row = catch_storage_panic(path, || {
                 Ok(range.next().transpose()?.map(|(key, value)| {
-                    let (key, value) = (key.value(), value.value());
+                    let key = key.value();
+                    let value = value.value();
                     format::open(key, value).map(|value| (key.to_vec(), value.to_vec()))
                 }))
             })?;
@@ -349,7 +354,8 @@ impl HistoryReader<'_> {
             while entries.len() < limit && data.len() < bytes_max {
                 let Some(next) = range.next() else { break };
                 let (key, value) = next?;
-                let (key, value) = (key.value(), value.value());
+                let key = key.value();
+                let value = value.value();
                 match format::open_record(key, value) {
                     Ok((tombstone, record)) => {
                         if let Some(header) = totals.as_mut() {

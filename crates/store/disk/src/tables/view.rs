@@ -109,7 +109,8 @@ impl Snapshot {
         visit: &mut dyn FnMut(&ReadRecord) -> bool,
     ) -> Result<bool, TableFault> {
         let mut reader = self.base.reader(from, to)?;
-        let (mut read, mut limit) = (0, FIRST_BATCH);
+        let mut read = 0;
+        let mut limit = FIRST_BATCH;
         while read < READ_AHEAD_AFTER {
             let batch = reader.batch(limit, BATCH_BYTES)?;
             if batch.is_empty() {

@@ -94,7 +94,8 @@ impl Shared {
         options: Options,
         disk_space: Arc<DiskSpaceMonitor>,
     ) -> Result<Self, TableFault> {
-        let (applied, last) = (base.header().applied, base.last_position()?);
+        let applied = base.header().applied;
+        let last = base.last_position()?;
         Ok(Self {
             path: base.store().path().to_path_buf(),
             options,

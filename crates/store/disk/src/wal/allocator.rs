@@ -93,7 +93,9 @@ impl SegmentAllocator {
         }
         let (sender, pending) = mpsc::sync_channel(1);
         self.command = Arc::default();
-        let (path, want, command) = (self.dir.join(NEXT), self.want, self.command.clone());
+        let path = self.dir.join(NEXT);
+        let want = self.want;
+        let command = self.command.clone();
         let spawned = thread::Builder::new().name("wal-prepare".into()).spawn(move || {
             let _ = sender.send(make(&path, want, SEGMENT_BYTES_MIN, Some(&command)));
         });
@@ -226,7 +228,8 @@ mod tests {
 
     #[test]
     fn a_reserved_segment_is_filled_only_when_it_is_due() {
-        let (dir, len) = (tempfile::tempdir().unwrap(), SEGMENT_BYTES_MIN);
+        let dir = tempfile::tempdir().unwrap();
+        let len = SEGMENT_BYTES_MIN;
         let wait_until = |is_done: &mut dyn FnMut() -> bool, limit_ms| {
             (0..limit_ms).inspect(|_| thread::sleep(Duration::from_millis(1))).any(|_| is_done())
         };
@@ -249,7 +252,8 @@ mod tests {
 
     #[test]
     fn a_segment_that_is_needed_at_once_has_all_its_space_and_reads_as_zeros() {
-        let (dir, len) = (tempfile::tempdir().unwrap(), 8 << 20);
+        let dir = tempfile::tempdir().unwrap();
+        let len = 8 << 20;
         let path = dir.path().join(NEXT);
         fs::write(&path, vec![1; len as usize]).unwrap();
         let command = PreallocCommand { is_needed: true.into(), ..PreallocCommand::default() };

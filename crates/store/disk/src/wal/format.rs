@@ -204,7 +204,8 @@ pub(crate) fn frame(segment: &[u8], offset: usize, salt: u32) -> Result<Frame<'_
     let bytes = segment.get(offset..).unwrap_or_default();
     let header = bytes.get(..RECORD_HEADER_LEN).ok_or(Corrupt("a record's header is truncated"))?;
     let len = u32_at(header, 0) as usize;
-    let (previous, crc) = (u32_at(header, 8), u32_at(header, 12));
+    let previous = u32_at(header, 8);
+    let crc = u32_at(header, 12);
     if len == 0 {
         return Err(Corrupt("a record has no body"));
     }
@@ -264,7 +265,8 @@ pub(crate) fn record(body: &[u8]) -> Result<Record, DecodeError> {
 
 fn log_start(rest: &[u8]) -> Result<Record, DecodeError> {
     let head = rest.get(..24).ok_or(Invalid("a log start is too short"))?;
-    let (voters, learners) = (u32_at(head, 16) as usize, u32_at(head, 20) as usize);
+    let voters = u32_at(head, 16) as usize;
+    let learners = u32_at(head, 20) as usize;
     let ids = &rest[24..];
     if ids.len() as u64 != (voters as u64 + learners as u64) * 8 {
         return Err(Invalid("a log start has a wrong length"));
@@ -329,7 +331,8 @@ mod tests {
                     Record::SyncMarker => encoder.sync_marker(),
                 }
             }
-            let (mut at, mut previous) = (0, seed);
+            let mut at = 0;
+            let mut previous = seed;
             for r in &records {
                 let f = frame(&out, at, salt).unwrap();
                 prop_assert_eq!(&record(f.body).unwrap(), r);

@@ -429,7 +429,8 @@ impl Wal {
     /// Handles a failed write into preallocated space. "No space" is possible here only on file systems that don't
     /// reserve; the written part is then zeroed again, which needs no space. Every other error is final.
     fn undo_write(&mut self, source: io::Error, need: u64) -> Error {
-        let (offset, len) = (self.offset, self.current().len);
+        let offset = self.offset;
+        let len = self.current().len;
         let undo =
             || self.file.set_len(offset).and_then(|()| self.file.set_len(len)).and_then(|()| self.file.sync_all());
         if is_no_space(&source) && undo().is_ok() {

@@ -165,7 +165,8 @@ struct Replay {
 impl Replay {
     fn segment(&mut self, file: &SegmentFile, bytes: &[u8], header_crc: u32, last: bool) -> Result<End, Error> {
         let head_end = SegmentHeader::decode(bytes).map_or(HEADER_LEN, |(h, _)| h.head_end as usize);
-        let (mut offset, mut previous) = (HEADER_LEN, header_crc);
+        let mut offset = HEADER_LEN;
+        let mut previous = header_crc;
         let mut continuation = Continuation::Unknown;
         let fault = loop {
             match format::frame(bytes, offset, header_crc) {
@@ -378,7 +379,8 @@ mod tests {
     /// The first release has stored the synced offset without a continuation, so it can equal the record's own.
     #[test]
     fn a_marker_of_any_release_proves_the_bytes_just_before_it() {
-        let (broken, end) = (HEADER_LEN, HEADER_LEN + 8 * ALIGN);
+        let broken = HEADER_LEN;
+        let end = HEADER_LEN + 8 * ALIGN;
         for synced in [end as u32, end as u32 + Continuation::SameSegment as u32] {
             let mut bytes = vec![0; end];
             Encoder::new(&mut bytes, 7, 0, synced).sync_marker();

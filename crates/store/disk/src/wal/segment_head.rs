@@ -53,7 +53,8 @@ impl SegmentHead {
     /// The CRCs of an encoded head: of its header and of its last record.
     fn crcs(bytes: &[u8]) -> (u32, u32) {
         let salt = SegmentHeader::decode(bytes).map_or(0, |(_, crc)| crc);
-        let (mut at, mut last) = (HEADER_LEN, salt);
+        let mut at = HEADER_LEN;
+        let mut last = salt;
         while let Ok(frame) = format::frame(bytes, at, salt) {
             (at, last) = (frame.end, frame.crc);
         }

@@ -12,7 +12,8 @@ fn view(records: i64, value_len: usize) -> MemView {
     let mut view = MemView { applied: (LogIndex(records as u64 + 4), Term(2)), ..MemView::default() };
     let keys = (records / 3).max(1);
     for n in 0..records {
-        let (key, version) = (format!("key-{:08}", n % keys), n / keys + 1);
+        let key = format!("key-{:08}", n % keys);
+        let version = n / keys + 1;
         let value = vec![b'a' + (n % 26) as u8; value_len];
         let lease = if n % 5 == 0 { 7587 } else { 0 };
         view.put(n + 2, 0, record(key.as_bytes(), &value, n % keys + 2, n + 2, version, lease));

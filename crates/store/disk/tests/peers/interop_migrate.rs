@@ -127,7 +127,8 @@ fn a_write_of_a_user_that_only_the_log_has_is_adopted() {
     etcd.ctl(&["--user=root:secret", "put", "a", "b"]);
     etcd.kill();
 
-    let (opened, data) = (EtcdDir::open(&source, None).unwrap(), dir.path().join("data"));
+    let opened = EtcdDir::open(&source, None).unwrap();
+    let data = dir.path().join("data");
     assert!(opened.tail_len() > 0, "the database has all entries");
     opened.import(&data, None, None).unwrap();
     assert_eq!(open(&data).key_count(), 1);

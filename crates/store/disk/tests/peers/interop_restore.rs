@@ -105,7 +105,8 @@ fn a_restore_that_proves_the_file_meanwhile_gives_the_same_or_leaves_no_trace() 
     std::fs::write(&path, &good).unwrap();
     let before = names();
     let bad = std::fs::OpenOptions::new().write(true).open(&path).unwrap();
-    let (mut opened, mut flips) = (0, 0);
+    let mut opened = 0;
+    let mut flips = 0;
     for (at, byte) in (0u64..).zip(&good).step_by(good.len() / 150) {
         bad.write_all_at(&[byte ^ 1 << (at % 8)], at).unwrap();
         flips += 1;
@@ -132,7 +133,8 @@ fn a_restore_that_proves_the_file_meanwhile_gives_the_same_or_leaves_no_trace() 
     let restored = restore_unverified(file, target(&data, 0)).unwrap();
     let other = dir.path().join("other");
     assert_eq!(restored, restore(&SnapshotFile::open(&saved, false).unwrap(), target(&other, 0)).unwrap());
-    let (state, other) = (open(&data), open(&other));
+    let state = open(&data);
+    let other = open(&other);
     let answer = state.hash_kv(None).unwrap().run().unwrap();
     assert_eq!((answer.hash, answer.compact_revision), (hash, compacted));
     let digest = |state: &State<RedbTables>| eyrie_disk::snapshot::hash_all(&state.tables().view()).unwrap();
@@ -166,7 +168,8 @@ fn a_raised_store_and_its_snapshot_have_the_hash_of_etcd() {
         let output = open(data).hash_kv(None).unwrap().run().unwrap();
         (output.hash, output.compact_revision)
     };
-    let (theirs, ours) = (dir.path().join("theirs"), dir.path().join("ours"));
+    let theirs = dir.path().join("theirs");
+    let ours = dir.path().join("ours");
     let flags = ["--bump-revision=1000", "--mark-compacted", "--data-dir", theirs.to_str().unwrap()];
     ok("etcdutl", &[&["snapshot", "restore", saved.to_str().unwrap()], &flags[..]].concat());
     restore(&SnapshotFile::open(&saved, false).unwrap(), target(&ours, 1000)).unwrap();
@@ -175,7 +178,8 @@ fn a_raised_store_and_its_snapshot_have_the_hash_of_etcd() {
 
     // with a record after the mark
     etcd.ctl(&["put", "later", "1"]);
-    let (later, adopted) = (dir.path().join("later.db"), dir.path().join("adopted"));
+    let later = dir.path().join("later.db");
+    let adopted = dir.path().join("adopted");
     etcd.ctl(&["snapshot", "save", later.to_str().unwrap()]);
     restore(&SnapshotFile::open(&later, false).unwrap(), target(&adopted, 0)).unwrap();
     assert_eq!(hash_of(&adopted), etcd.hash_kv());
@@ -220,7 +224,8 @@ fn every_flipped_byte_is_refused() {
     let path = dir.path().join("bad.db");
     std::fs::write(&path, &good).unwrap();
     let bad = std::fs::OpenOptions::new().write(true).open(&path).unwrap();
-    let (mut found, mut free) = (0, 0);
+    let mut found = 0;
+    let mut free = 0;
     for (at, byte) in (0u64..).zip(&good) {
         bad.write_all_at(&[byte ^ 1 << (at % 8)], at).unwrap();
         match SnapshotFile::open(&path, false) {

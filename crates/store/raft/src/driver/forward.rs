@@ -128,7 +128,8 @@ impl<H: Host> Driver<H> {
             return;
         }
 
-        let (mut proposals, mut bytes) = (Vec::with_capacity(self.waiting.len()), 0);
+        let mut proposals = Vec::with_capacity(self.waiting.len());
+        let mut bytes = 0;
         for proposal in self.waiting.drain(..) {
             bytes += proposal.data.len();
             if bytes > self.settings.forward_bytes_max && !proposals.is_empty() {

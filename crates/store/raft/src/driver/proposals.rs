@@ -48,7 +48,8 @@ impl<H: Host> Driver<H> {
         }
 
         while let Some(proposals) = self.waiting_forwarded.peek() {
-            let (bytes, count) = (proposals.iter().map(|proposal| proposal.data.len()).sum(), proposals.len());
+            let bytes = proposals.iter().map(|proposal| proposal.data.len()).sum();
+            let count = proposals.len();
             if !self.reserve(bytes, count) {
                 return;
             }
@@ -56,7 +57,8 @@ impl<H: Host> Driver<H> {
             self.propose_for(from, proposals);
         }
 
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         while count < self.settings.batch_max && bytes < self.settings.batch_bytes_max {
             let Some(proposal) = self.waiting.get(count) else { break };
             bytes += proposal.data.len();

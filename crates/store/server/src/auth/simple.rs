@@ -53,7 +53,8 @@ mod tests {
 
     #[test]
     fn tokens_are_random_letters() {
-        let (a, b) = (letters().expect("random letters"), letters().expect("random letters"));
+        let a = letters().expect("random letters");
+        let b = letters().expect("random letters");
         assert!(a.len() == LETTERS && a.bytes().all(|byte| byte.is_ascii_alphabetic()), "{a}");
         assert_ne!(a, b);
         assert!(PresentedToken::read("abc.7").is_some_and(|presented| presented.index == 7));

@@ -22,7 +22,8 @@ impl Store {
         };
         let term = self.own_term().ok_or(ServeError::NoLeader)?;
         self.propose_in_term(term, &Command::ClusterVersion(to.stored())).await?;
-        let (from, to) = (from.map_or("unknown".into(), |from| from.to_string()), to.to_string());
+        let from = from.map_or("unknown".into(), |from| from.to_string());
+        let to = to.to_string();
         log_info!("updated cluster version", "from" = &from, "to" = &to);
         Ok(())
     }
@@ -31,7 +32,8 @@ impl Store {
         if !self.raft_status().is_leader {
             return None;
         }
-        let (own, peers) = (self.identity().member, &self.shared().peers);
+        let own = self.identity().member;
+        let peers = &self.shared().peers;
         self.read(|state| {
             let reported = state.members().map(|member| {
                 if member.id == own {

@@ -89,7 +89,8 @@ impl Store {
                     digests.push((member.id, !member.learner, Digest { compacted: compact_revision, hash }));
                 }
                 Err(status) => {
-                    let (member, error) = (format!("{:x}", member.id.0), status.message().to_owned());
+                    let member = format!("{:x}", member.id.0);
+                    let error = status.message().to_owned();
                     log_info!(
                         "corruption check skipped: a member returned no hash",
                         "member-id" = &member,
@@ -124,7 +125,8 @@ impl Store {
     fn raise_alarms(&self, different: &[MemberId], digests: &[(MemberId, bool, Digest)], revision: i64) {
         let names: Vec<String> = different.iter().map(|member| format!("{:x}", member.0)).collect();
         let digests = digests.iter().map(|(member, _, digest)| format!("{:x}={:08x}", member.0, digest.hash));
-        let (names, digests) = (names.join(","), digests.collect::<Vec<_>>().join(" "));
+        let names = names.join(",");
+        let digests = digests.collect::<Vec<_>>().join(" ");
         log_error!(
             "corruption check failed: members have different hashes; alarm CORRUPT is raised for them, and writes are \
              rejected until they are rebuilt or the alarm is cleared (etcdctl alarm disarm)",

@@ -31,7 +31,8 @@ impl Store {
         request: &wire::ReplaceRequest,
     ) -> Result<(MemberId, Vec<Member>), ServeError> {
         self.still_leading().await?;
-        let (id, system) = (MemberId(request.member), self.as_system());
+        let id = MemberId(request.member);
+        let system = self.as_system();
         if request.only_ask && self.read(|state| state.member(id).is_none()) {
             // A member asks before it begins. So this one was removed by an operator, and must stay out.
             return Err(ServeError::other(Code::FailedPrecondition, "the member is not in the cluster any more"));
@@ -54,7 +55,8 @@ impl Store {
                 None => system.propose_without_quota(command).await?,
             };
             if let Some(added) = added {
-                let (was, is) = (format!("{:x}", id.0), format!("{:x}", added.0));
+                let was = format!("{:x}", id.0);
+                let is = format!("{:x}", added.0);
                 log_warn!("replaced a member with corrupt data", "member-id-was" = &was, "member-id" = &is);
                 self.metrics().server.members_replaced.inc();
             }

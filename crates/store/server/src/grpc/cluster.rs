@@ -75,7 +75,8 @@ impl pb::cluster_server::Cluster for ClusterService {
             learner: is_learner,
         };
         let added = self.store.add_member(wanted).await?;
-        let (member, members) = (Some(convert::member(&added)), self.members());
+        let member = Some(convert::member(&added));
+        let members = self.members();
         Ok(Response::new(pb::MemberAddResponse { header: self.header(), member, members }))
     }
 

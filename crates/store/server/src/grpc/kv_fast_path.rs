@@ -194,8 +194,10 @@ impl KvFastPath {
         if !store.shared().authenticator.is_on() {
             return None;
         }
-        let (store, uri) = (store.clone(), request.uri().clone());
-        let (headers, extensions) = (request.headers().clone(), request.extensions().clone());
+        let store = store.clone();
+        let uri = request.uri().clone();
+        let headers = request.headers().clone();
+        let extensions = request.extensions().clone();
         Some(Box::pin(async move {
             let authenticated = authenticate(&store, uri.path(), &headers, &extensions).await?;
             Ok(authenticated.map(|store| KvService { store }))

@@ -139,7 +139,8 @@ impl Services {
             Err(error) => return Status::from(error).into_http(),
         }
         let (service, method) = split(request.uri().path());
-        let (service, method) = (service.to_owned(), method.to_owned());
+        let service = service.to_owned();
+        let method = method.to_owned();
         if !restrictions::is_served_by_learners(&service, &method)
             && let Err(refusal) = self.store.refuse_if_learner()
         {
@@ -219,7 +220,8 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        let (services, request) = (self.clone(), request.map(Body::new));
+        let services = self.clone();
+        let request = request.map(Body::new);
         Box::pin(async move { Ok(services.respond(request).await) })
     }
 }

@@ -84,7 +84,8 @@ impl ClientWorkers {
             rejections,
         });
         let mut threads = Vec::with_capacity(count + 1);
-        let (mut senders, mut receivers) = (Vec::new(), Vec::new());
+        let mut senders = Vec::new();
+        let mut receivers = Vec::new();
         for _ in 0..count {
             let (sender, receiver) = mpsc::channel(CONNECTIONS_ASSIGNED_MAX);
             senders.push(sender);
@@ -94,8 +95,10 @@ impl ClientWorkers {
             Acceptor { workers: senders, next: AtomicUsize::new(0), limits: limits.clone(), shared: shared.clone() };
         threads.push(client_thread("accept".into(), accept_all(acceptor, listeners))?);
         for (number, receiver) in receivers.into_iter().enumerate() {
-            let (shared, lifecycle) = (shared.clone(), shared.lifecycle.clone());
-            let (completions, read_completions) = (shared.completions.clone(), shared.read_completions.clone());
+            let shared = shared.clone();
+            let lifecycle = shared.lifecycle.clone();
+            let completions = shared.completions.clone();
+            let read_completions = shared.read_completions.clone();
             let release_memory = config.release_memory;
             let limits = limits.clone();
             let serve = async move {

@@ -65,7 +65,8 @@ impl PendingConnections {
             evict.notify_one();
             connections.pending.remove(&number);
         }
-        let (number, evict) = (connections.arrivals, Arc::new(Notify::new()));
+        let number = connections.arrivals;
+        let evict = Arc::new(Notify::new());
         connections.arrivals += 1;
         connections.pending.insert(number, (now, evict.clone()));
         Ok(Slot { pending: self, number, evict })
@@ -94,7 +95,8 @@ mod tests {
         let idle_min = Duration::from_millis(50);
         let pending = PendingConnections::new(2, idle_min);
         let begun = Instant::now();
-        let (first, second) = (pending.enter().await, pending.enter().await);
+        let first = pending.enter().await;
+        let second = pending.enter().await;
         let third = pending.enter().await;
         assert!(begun.elapsed() >= idle_min / 2, "no connection is evicted at once");
         first.evicted().await;

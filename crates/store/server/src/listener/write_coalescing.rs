@@ -135,7 +135,8 @@ mod tests {
             sent.extend([0, 0, 6, 1, 5, 0, 0, 0, request * 2 + 1, 0x82, 0x86, 0x84, 0x41, 1, b'a']);
         }
         client.write_all(&sent).await.unwrap();
-        let (mut received, mut buffer) = (0, vec![0; 1 << 16]);
+        let mut received = 0;
+        let mut buffer = vec![0; 1 << 16];
         while received < response_bytes * usize::from(REQUESTS) {
             received += client.read(&mut buffer).await.unwrap();
         }

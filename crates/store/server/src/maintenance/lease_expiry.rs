@@ -64,7 +64,8 @@ async fn revoke_some(store: &Store, term: Term) -> bool {
             Ok(_) => store.metrics().server.lease_expired.inc(),
             Err(ServeError::Refused(RequestError::LeaseNotFound)) => {}
             Err(error) => {
-                let (id, error) = (format!("{:016x}", id.0), error.to_string());
+                let id = format!("{:016x}", id.0);
+                let error = error.to_string();
                 log_warn!("failed to revoke an expired lease; will retry", "lease-id" = &id, "error" = &error);
                 may_have_more = false;
             }

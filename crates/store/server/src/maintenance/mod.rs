@@ -36,7 +36,8 @@ pub(crate) async fn publish(store: &Store, config: &Config) {
         if store.read(|state| state.member(id).is_some_and(|m| m.name == config.name && m.client_urls == urls)) {
             store.linearize().await?;
         } else {
-            let (name, client_urls) = (config.name.clone(), urls.clone());
+            let name = config.name.clone();
+            let client_urls = urls.clone();
             store.propose_without_quota(Command::MemberPublish { id, name, client_urls }).await?;
         }
         // If that fails, for example on a full disk, a known version stays until the next check.
@@ -46,7 +47,8 @@ pub(crate) async fn publish(store: &Store, config: &Config) {
     while !publish().await.unwrap_or(false) {
         tokio::time::sleep(PUBLISH_RETRY).await;
     }
-    let (name, member) = (&config.name, format!("{:x}", id.0));
+    let name = &config.name;
+    let member = format!("{:x}", id.0);
     let cluster = format!("{:x}", store.identity().cluster.0);
     log_info!(
         "published local member to cluster through raft",

@@ -75,7 +75,8 @@ fn check_new_store(config: &Config, staged: &StagedAdoption, members: &[eyrie_st
     bootstrap::refuse_the_wrong_directory(members, std::iter::empty(), &store, config)?;
 
     let disk_bytes = |path: std::path::PathBuf| path.metadata().map_or(0, |file| file.len().min(file.blocks() * 512));
-    let (new, old) = (disk_bytes(store.tables_path()), disk_bytes(config.data_dir.join("member/snap/db")));
+    let new = disk_bytes(store.tables_path());
+    let old = disk_bytes(config.data_dir.join("member/snap/db"));
     match u64::try_from(config.quota_setting()).ok() {
         Some(quota) if (old + 1..=new).contains(&quota) => Err(Fatal::Other(format!(
             "etcd's data takes {new} bytes in Eyrie's tables, which exceeds the quota of {quota}. Nothing was changed. Raise \

@@ -116,7 +116,7 @@ impl Applier {
         let took = begun.elapsed();
         if took > self.warning_apply_duration * u32::try_from(count).unwrap_or(u32::MAX) {
             self.shared.metrics.server.slow_apply.inc();
-            let (took, count) = (format!("{took:?}"), count);
+            let took = format!("{took:?}");
             log_warn!("apply request took too long", "took" = &took, "commands" = &count);
         }
         // Before the entries are reported as applied: Raft must change its membership first.
@@ -141,7 +141,8 @@ impl Applier {
     ) -> Result<EntryResult, Fatal> {
         let kind = CommandKind::of(&command.command);
         let is_complete = !command.command.asks_for_pairs() || self.shared.pending.has_waiter(index, term);
-        let (at, of) = (LogIndex(index), Term(term));
+        let at = LogIndex(index);
+        let of = Term(term);
         let hash_before = match command.command {
             Command::Compact { revision, .. } if self.shared.compaction_hashes.has_room() => {
                 state.hash_kv(Some(revision)).ok().map(|plan| (revision, plan))
@@ -213,7 +214,8 @@ impl Applier {
         self.shared.update_peers();
         if removed == Some(self.shared.identity.member) {
             log_warn!("the member has been permanently removed from the cluster");
-            let (shared, grace) = (self.shared.clone(), REMOVED_GRACE.max(self.election_timeout));
+            let shared = self.shared.clone();
+            let grace = REMOVED_GRACE.max(self.election_timeout);
             // Continue for a while, since others may still have to learn of the removal from this member.
             let later = move || {
                 std::thread::sleep(grace);

@@ -82,7 +82,8 @@ impl ApplyThread {
             return Ok(Some(COMPACTION_DELAY_CHECK));
         }
         let step = state.compaction_step(self.compaction_keys_per_step).map_err(Fatal::halt)?;
-        let (more, compacted) = (state.compaction_pending(), state.compacted());
+        let more = state.compaction_pending();
+        let compacted = state.compacted();
         drop(state);
         let held = millis(begun.elapsed());
         metrics.index_compaction_pause.observe(held);

@@ -71,7 +71,8 @@ impl StreamThrottle {
         if self.bytes < BYTES_PER_PAUSE {
             return;
         }
-        let (now, applied) = (Instant::now(), self.shared.progress.applied());
+        let now = Instant::now();
+        let applied = self.shared.progress.applied();
         if applied != self.applied {
             (self.applied, self.moved) = (applied, Some(now));
         }

@@ -89,7 +89,8 @@ pub(crate) fn create_founder(config: &Config, members: &[Member], own: &Member) 
     let identity = datadir::Identity { cluster, member: own.id, name: config.name.clone() };
     let rows: Vec<_> = members.iter().map(unstarted).chain(rows_of_upstream(members)).collect();
     let dir = create_data_dir(config, identity, rows, &start)?;
-    let (path, member) = (dir.path().display().to_string(), format!("{:x}", own.id.0));
+    let path = dir.path().display().to_string();
+    let member = format!("{:x}", own.id.0);
     log_info!("created a new store", "data-dir" = &path, "member-id" = &member, "members" = &members.len());
     Ok(dir)
 }
@@ -183,8 +184,9 @@ pub(crate) fn create_joiner(
     // The data comes from the leader; these rows only contain the peers' addresses.
     let start = LogStart { index: 0, term: 0, membership: Membership::default() };
     let dir = create_data_dir(config, identity, members.iter().map(row).collect(), &start)?;
-    let (path, member, cluster) =
-        (dir.path().display().to_string(), format!("{:x}", member.0), format!("{:x}", cluster.0));
+    let path = dir.path().display().to_string();
+    let member = format!("{:x}", member.0);
+    let cluster = format!("{:x}", cluster.0);
     log_info!("joining a running cluster", "data-dir" = &path, "member-id" = &member, "cluster-id" = &cluster);
     Ok(dir)
 }

@@ -30,7 +30,8 @@ pub(super) fn go_on_alone(
     recovered: &Recovered,
 ) -> Result<DurableState, Fatal> {
     let identity = Identity { cluster: dir.identity().cluster, member: dir.identity().member };
-    let (members, applied): (Vec<Member>, u64) = (state.members().cloned().collect(), state.applied().0.0);
+    let members: Vec<Member> = state.members().cloned().collect();
+    let applied: u64 = state.applied().0.0;
     let plan = forced::plan(identity.member, &members, applied, &recovered.entries).map_err(refused)?;
     if plan.is_empty() {
         log_info!("--force-new-cluster has no effect: this is already a single-member cluster. Remove the flag");
@@ -54,7 +55,9 @@ pub(super) fn go_on_alone(
     }
     state.tables_mut().flush().map_err(Fatal::tables)?;
 
-    let (last, commit, gone) = (recovered.last_index(), recovered.hard_state.commit.max(applied), plan.others.len());
+    let last = recovered.last_index();
+    let commit = recovered.hard_state.commit.max(applied);
+    let gone = plan.others.len();
     log_warn!(
         "continuing as a single-member cluster (--force-new-cluster). All entries in this member's log are kept, including those that may be uncommitted. Writes that the other members acknowledged without this member are lost: compare the revision with clients and backups. Remove the flag, then add new members: etcdctl member add NAME --peer-urls=URL",
         "members-given-up" = &gone,

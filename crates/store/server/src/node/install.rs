@@ -33,7 +33,8 @@ pub(super) fn install(shared: &MemberState, whole: &Path, mark: &SnapshotMark, o
             applied.0, mark.index
         )));
     }
-    let (revision, keys) = (state.revision(), state.key_count());
+    let revision = state.revision();
+    let keys = state.key_count();
     if let Ok(sizes) = handle.sizes() {
         shared.table_bytes.store(sizes.file_bytes, Ordering::Relaxed);
     }

@@ -76,7 +76,8 @@ mod tests {
     fn compaction_waits_for_earlier_revisions_until_they_are_unpinned_or_too_old() {
         let pinned = PinnedRevisions::default();
         let now = Instant::now();
-        let (five, nine) = (pinned.pin(Revision(5)), pinned.pin(Revision(9)));
+        let five = pinned.pin(Revision(5));
+        let nine = pinned.pin(Revision(9));
         assert!(!pinned.delay_compaction(Revision(5), now));
         assert!(pinned.delay_compaction(Revision(6), now));
         drop(five);

@@ -287,7 +287,8 @@ impl RaftLoop {
     }
 
     fn sync_membership(&mut self) -> Result<(), Fatal> {
-        let (own, membership) = (self.shared.identity.member.0, self.driver.node().membership());
+        let own = self.shared.identity.member.0;
+        let membership = self.driver.node().membership();
         self.shared.progress.update_votes(own, &membership);
         match (membership.voters == [own], self.wal.has_thread()) {
             (false, false) => self.wal.start_thread(),
@@ -304,7 +305,8 @@ impl RaftLoop {
         self.driver.set_tables_full(self.shared.tables_full.is_raised());
         self.driver.tick(now);
 
-        let (progress, trouble) = (&self.shared.progress, self.driver.disk_trouble(now));
+        let progress = &self.shared.progress;
+        let trouble = self.driver.disk_trouble(now);
         progress.update_writing(
             trouble == Some(DiskTrouble::Full),
             trouble.is_some() || self.driver.is_commit_stalled(now),
@@ -403,7 +405,8 @@ fn log_transfer(to: u64, trouble: DiskTrouble) {
 }
 
 fn log_leader_change(own: u64, before: RaftStatus, now: RaftStatus) {
-    let (member, term) = (format!("{own:x}"), now.term);
+    let member = format!("{own:x}");
+    let term = now.term;
     if now.is_leader && !before.is_leader {
         log_info!("became leader", "member-id" = &member, "term" = &term);
     }
@@ -413,7 +416,8 @@ fn log_leader_change(own: u64, before: RaftStatus, now: RaftStatus) {
     if now.leader == before.leader {
         return;
     }
-    let (old, new) = (format!("{:x}", before.leader), format!("{:x}", now.leader));
+    let old = format!("{:x}", before.leader);
+    let new = format!("{:x}", now.leader);
     if now.leader == 0 {
         log_warn!("lost the leader", "leader" = &old, "term" = &term);
     } else if !now.is_leader {

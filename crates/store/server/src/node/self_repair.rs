@@ -57,7 +57,8 @@ pub(super) fn rejoin(config: &Config, dialer: &Dialer, why: &str) -> Result<(), 
     let now = UnixMillis::now().seconds();
     let successor = Identity { member: MemberId(replaced.member), ..old.clone() };
     let quarantined = dir.quarantine(successor.clone(), now)?;
-    let (was, is) = (format!("{:x}", old.member.0), format!("{:x}", successor.member.0));
+    let was = format!("{:x}", old.member.0);
+    let is = format!("{:x}", successor.member.0);
     let quarantined = quarantined.display().to_string();
     log_warn!(
         "quarantined the damaged data; this member is being rebuilt from the others with a new ID. Check the disk; \
@@ -108,7 +109,8 @@ fn peer_urls(config: &Config) -> PeerUrls {
         let named = config.initial_cluster.iter().filter(move |(name, _)| (*name == config.name) == is_own);
         named.map(|(_, url)| url.clone())
     };
-    let (mut own, mut others): (Vec<String>, Vec<String>) = (flagged(true).collect(), flagged(false).collect());
+    let mut own: Vec<String> = flagged(true).collect();
+    let mut others: Vec<String> = flagged(false).collect();
     if let Ok(Some(mut file)) = PeersFile::read(&config.data_dir) {
         own = file.peer_urls.remove(&file.member).unwrap_or(own);
         others.extend(file.peer_urls.into_values().flatten());

@@ -55,7 +55,8 @@ pub(crate) struct Started {
 /// # Errors
 /// Existing data was not changed.
 pub(crate) fn start(config: &Config, tls: Option<PeerTls>, damage: Option<&str>) -> Result<Started, Fatal> {
-    let (begun, dialer) = (Instant::now(), Dialer { tls, timeouts: config.peer_timeouts() });
+    let begun = Instant::now();
+    let dialer = Dialer { tls, timeouts: config.peer_timeouts() };
     if let Some(why) = damage
         && let Err(why_not) = self_repair::rejoin(config, &dialer, why)
     {
@@ -97,7 +98,8 @@ fn open_and_run(config: &Config, dialer: &Dialer, begun: Instant) -> Result<Star
     }
     let mut state = State::open(tables).map_err(Fatal::halt)?;
 
-    let (members, applied): (Vec<Member>, u64) = (state.members().cloned().collect(), state.applied().0.0);
+    let members: Vec<Member> = state.members().cloned().collect();
+    let applied: u64 = state.applied().0.0;
     let unapplied = &recovered.entries[recovered.entries.partition_point(|entry| entry.index <= applied)..];
     let known = bootstrap::with_logged_members(members.clone(), &super::apply::read_membership_commands(unapplied)?);
     bootstrap::refuse_the_wrong_directory(&known, state.removed_members(), &dir, config)?;
@@ -138,7 +140,8 @@ fn open_node(
     state: &DurableState,
     recovered: Recovered,
 ) -> Result<RaftNode, Fatal> {
-    let (members, applied): (Vec<Member>, u64) = (state.members().cloned().collect(), state.applied().0.0);
+    let members: Vec<Member> = state.members().cloned().collect();
+    let applied: u64 = state.applied().0.0;
     let election_ticks = ticks(config.election_timeout, config.heartbeat_interval);
     let timing = RaftTiming { election_ticks, heartbeat_ticks: 1, seed };
 
@@ -155,7 +158,8 @@ fn member_state(
     peers: Peers,
     metrics: Arc<Metrics>,
 ) -> Result<MemberState, Fatal> {
-    let (handle, (applied, term)) = (state.tables().handle(), state.applied());
+    let handle = state.tables().handle();
+    let (applied, term) = state.applied();
     let progress = Progress::default();
     progress.begin(applied.0, term.0, state.revision());
     let lessor = Lessor::new(config.election_timeout);
@@ -230,7 +234,10 @@ fn guard_against_etcd(dir: &DataDir) {
 fn open_wal(dir: &DataDir, identity: Identity) -> Result<(Wal, Recovered), Fatal> {
     let (wal, recovered) = Wal::open(dir.wal_path(), wal_meta(identity), WalOptions::default())?;
     if let Some(torn) = &recovered.torn {
-        let (file, offset, bytes, why) = (torn.file.display().to_string(), torn.offset, torn.bytes, &torn.why);
+        let file = torn.file.display().to_string();
+        let offset = torn.offset;
+        let bytes = torn.bytes;
+        let why = &torn.why;
         log_warn!(
             "removed an unreadable end of the log. After a crash this is normal, and the removed part was never \
              acknowledged. If there was no crash, the disk has damaged the log, and the last writes of this member may \
@@ -263,7 +270,8 @@ fn measured_table_options(config: &Config, metrics: &Arc<Metrics>) -> Options {
 
 fn log_opened(state: &DurableState, to_apply: u64, begun: Instant) {
     let (applied, _) = state.applied();
-    let (keys, revision) = (state.key_count(), state.revision().0);
+    let keys = state.key_count();
+    let revision = state.revision().0;
     let took = format!("{:?}", begun.elapsed());
     log_info!(
         "opened the store",

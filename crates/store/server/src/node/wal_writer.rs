@@ -280,7 +280,8 @@ impl Executor {
             return Ok(None);
         }
         self.blocked = None;
-        let (mut status, mut must_sync) = (LogStatus::default(), false);
+        let mut status = LogStatus::default();
+        let mut must_sync = false;
         while let Some(command) = self.requested.pop_front() {
             match self.execute(&command) {
                 Ok(()) => {}

@@ -149,7 +149,8 @@ impl Store {
 
     /// Raises the alarm NOSPACE, with which all members reject commands that need space.
     async fn raise_no_space(&self) -> Result<(), ServeError> {
-        let (member, kind) = (self.shared.identity.member, eyrie_state::AlarmKind::NoSpace);
+        let member = self.shared.identity.member;
+        let kind = eyrie_state::AlarmKind::NoSpace;
         if !self.read(|state| state.is_raised(kind)) {
             self.as_system().propose_without_quota(Command::AlarmActivate { member, kind }).await?;
         }

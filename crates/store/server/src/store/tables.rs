@@ -31,7 +31,8 @@ impl Store {
         }
         let space = self.shared.tables().space();
         if space.short {
-            let (free, reserve) = (space.free_bytes, space.reserve_bytes);
+            let free = space.free_bytes;
+            let reserve = space.reserve_bytes;
             self.shared.tables_full.raise(&format!("{free} bytes are free, {reserve} are reserved for the tables"));
         } else {
             self.shared.tables_full.clear();
@@ -44,7 +45,8 @@ impl Store {
     /// # Errors
     /// The tables are corrupt, or the disk fails.
     pub fn defragment(&self) -> Result<(), eyrie_state::TableFault> {
-        let (begun, disk) = (Instant::now(), &self.shared.metrics.disk);
+        let begun = Instant::now();
+        let disk = &self.shared.metrics.disk;
         disk.defrag_inflight.inc();
         let outcome = self.shared.tables().defragment();
         disk.defrag_inflight.dec();

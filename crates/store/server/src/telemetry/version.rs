@@ -8,7 +8,8 @@ pub const VERSION: &str = EtcdRelease::DEFAULT.version();
 /// The page `/version`, such as `{"etcdserver":"3.5.36","etcdcluster":"3.5.0"}`. Since 3.6, it also has the storage
 /// version, which follows the cluster version. `cluster` is `None` before it is decided.
 pub(crate) fn page(release: EtcdRelease, cluster: Option<&str>) -> String {
-    let (server, decided) = (release.version(), cluster.unwrap_or("not_decided"));
+    let server = release.version();
+    let decided = cluster.unwrap_or("not_decided");
     let storage = match release {
         EtcdRelease::V3_5 => String::new(),
         EtcdRelease::V3_6 | EtcdRelease::V3_7 => format!(",\"storage\":\"{}\"", cluster.unwrap_or("unknown")),

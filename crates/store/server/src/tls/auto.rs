@@ -39,7 +39,8 @@ pub(super) fn generate(given: &TlsConfig, side: Side, urls: &[Url], config: &Con
         Side::Clients => "client",
         Side::Peers => "peer",
     });
-    let (cert, key) = (folder.join("cert.pem"), folder.join("key.pem"));
+    let cert = folder.join("cert.pem");
+    let key = folder.join("key.pem");
     if let Some(why) = unusable(&cert, &key) {
         if cert.exists() || key.exists() {
             log_warn!("replacing the automatic certificate", "cert-file" = cert.display().to_string(), "reason" = &why);

@@ -136,7 +136,8 @@ fn warn_if_expiring(file: &std::path::Path, chain: &[rustls::pki_types::Certific
     let Some(certificate) = chain.first().and_then(files::parse) else { return };
     let now = UnixMillis::now().seconds().cast_signed();
     let ends = certificate.validity().not_after.timestamp();
-    let (file, left) = (file.display().to_string(), Duration::from_secs(u64::try_from(ends - now).unwrap_or_default()));
+    let file = file.display().to_string();
+    let left = Duration::from_secs(u64::try_from(ends - now).unwrap_or_default());
     if ends <= now {
         log_warn!(
             "the certificate has expired: clients that verify it reject this member. Replace the file; no restart is \

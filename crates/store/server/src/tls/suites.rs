@@ -78,7 +78,8 @@ pub(super) fn provider(bounds: &TlsBounds) -> Arc<CryptoProvider> {
 
 /// The allowed versions.
 pub(super) fn versions(bounds: &TlsBounds) -> Vec<&'static SupportedProtocolVersion> {
-    let (min, max) = (bounds.min.unwrap_or(TlsVersion::Tls12), bounds.max.unwrap_or(TlsVersion::Tls13));
+    let min = bounds.min.unwrap_or(TlsVersion::Tls12);
+    let max = bounds.max.unwrap_or(TlsVersion::Tls13);
     // Without a suite for TLS 1.2, rustls requires that this version is disabled.
     let any_12 = bounds.cipher_suites.is_empty() || chosen(bounds).next().is_some();
     let all = [(TlsVersion::Tls12, &version::TLS12), (TlsVersion::Tls13, &version::TLS13)];

@@ -48,7 +48,8 @@ impl Pair<'_> {
 
 /// Appends one event.
 pub(super) fn put_event(out: &mut Vec<u8>, delete: bool, pair: Pair<'_>, prev: Option<Pair<'_>>) {
-    let (pair_len, prev_len) = (pair.len(), prev.map(Pair::len));
+    let pair_len = pair.len();
+    let prev_len = prev.map(Pair::len);
     let body = if delete { 2 } else { 0 } + message_len(pair_len) + prev_len.map_or(0, message_len);
     out.reserve(1 + 10 + body);
     out.put_u8(EVENTS_TAG);

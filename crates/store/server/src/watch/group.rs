@@ -283,7 +283,8 @@ impl Group {
                     }
                     // Their events and revisions are already counted.
                     let sizes = Arc::new(CountedSizes::new(&several[0].sizes.stats, bytes.len(), 0, 0));
-                    let (first, last) = (batch.first, batch.last);
+                    let first = batch.first;
+                    let last = batch.last;
                     inner.joined.push(Joined { first, last, bytes: bytes.clone(), events, _sizes: sizes });
                 }
                 Ok((bytes, events))
@@ -307,7 +308,8 @@ fn take(
         let rest = news.skip_while(|(revision, _)| *revision <= joined.last).count();
         return (Some((*first, joined.last, Content::Joined(joined.clone()))), rest);
     }
-    let (mut last, mut bytes) = (*first, matched.sizes.bytes);
+    let mut last = *first;
+    let mut bytes = matched.sizes.bytes;
     let mut several = vec![Arc::clone(matched)];
     for (revision, matched) in news {
         bytes += matched.sizes.bytes;

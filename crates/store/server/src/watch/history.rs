@@ -61,7 +61,9 @@ pub(super) fn read(
     end: Revision,
 ) -> Result<Section, TableFault> {
     let mut section = Section { to: end, found: Vec::new(), by_group: Vec::new() };
-    let (mut records_read, mut bytes, mut revisions) = (0, 0, 0);
+    let mut records_read = 0;
+    let mut bytes = 0;
+    let mut revisions = 0;
     let mut last = Revision(0);
     let mut fault = None;
     records.scan(Position::start_of(from), Position::start_of(end), &mut |at, tombstone, record| {
@@ -139,7 +141,8 @@ impl Section {
 
 /// The previous pair for each change; `None` for a put that creates its key.
 fn before<S: Source>(found: &[&FoundRecord], source: &S) -> Result<Vec<Option<KeyValue>>, TableFault> {
-    let (mut wanted, mut indexes) = (Vec::new(), Vec::new());
+    let mut wanted = Vec::new();
+    let mut indexes = Vec::new();
     for (index, found) in found.iter().enumerate() {
         let view = found.view()?;
         if found.tombstone || view.create_revision != view.mod_revision {

@@ -94,7 +94,8 @@ fn write(fake: &Fake, history: &Mutex<History>, seed: u64) {
                 true => values.remove(&event.kv.key),
                 false => values.insert(event.kv.key.clone(), event.kv.value.clone()),
             };
-            let (key, value) = (event.kv.key, event.kv.value);
+            let key = event.kv.key;
+            let value = event.kv.value;
             all.changes.push(Change { revision: applied.revision.0, delete: event.delete, key, value, before });
         }
         drop(all);
@@ -295,7 +296,8 @@ fn every_watcher_receives_all_its_events_once_in_order() {
             scope.spawn(|| write(&fake, &history, seed));
             let readers: Vec<_> = (0..2)
                 .map(|thread| {
-                    let (fake, history) = (fake.clone(), Arc::clone(&history));
+                    let fake = fake.clone();
+                    let history = Arc::clone(&history);
                     scope.spawn(move || {
                         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
                         runtime.block_on(async {

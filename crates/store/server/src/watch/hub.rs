@@ -272,7 +272,8 @@ impl EncodedEvents {
     /// These events as one buffer; shared if they are adjacent.
     fn of(&self, events: &[u32]) -> Bytes {
         let offset = |event: &u32| self.offsets[*event as usize];
-        let (first, last) = (offset(&events[0]), offset(&events[events.len() - 1]));
+        let first = offset(&events[0]);
+        let last = offset(&events[events.len() - 1]);
         let len: usize = events.iter().map(|event| offset(event).1 - offset(event).0).sum();
         if last.1 - first.0 == len {
             return self.bytes.slice(first.0..last.1);

@@ -63,7 +63,8 @@ impl Member {
     fn of(server: Server, config: Config) -> Self {
         // A thread of its own serves the connections, also while the test does something else.
         let clients = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let (runtime, (stop_runtime, stopped)) = (clients.handle().clone(), oneshot::channel::<()>());
+        let runtime = clients.handle().clone();
+        let (stop_runtime, stopped) = oneshot::channel::<()>();
         std::thread::spawn(move || clients.block_on(stopped));
         let address = client::Address::new(config.advertise_client_urls[0].clone());
         let client = runtime.block_on(async {

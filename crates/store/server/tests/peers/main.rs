@@ -177,7 +177,8 @@ const SCRIPT: &[Step] = &[
 
 #[tokio::test]
 async fn the_gateway_answers_as_upstreams_does() {
-    let (upstream, behind) = (Upstream::start(), Upstream::start());
+    let upstream = Upstream::start();
+    let behind = Upstream::start();
     let channel = tonic::transport::Endpoint::from_shared(format!("http://{}", behind.client)).unwrap();
     let ours = serve(grpc_service(channel.connect_lazy())).await;
     let theirs = upstream.client;
@@ -314,7 +315,8 @@ fn without_numbers(body: &str) -> String {
         if number || part.starts_with("http://127.0.0.1:") { "N" } else { part }
     });
     // etcd ends a watch that times out with either code, depending on which of two goroutines is first.
-    let (rare, usual) = ([2, 500], [4, 504]);
+    let rare = [2, 500];
+    let usual = [4, 504];
     let line = |[grpc, http]: [u16; 2], reason: &str| {
         format!(
             "\"grpc_code\":{grpc},\"http_code\":{http},\"message\":\"context deadline exceeded\",\"http_status\":\"{reason}\""
@@ -335,7 +337,8 @@ impl Upstream {
     fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let port = || SocketAddr::from(([127, 0, 0, 1], ports::free().unwrap()));
-        let (client, peer) = (port(), port());
+        let client = port();
+        let peer = port();
         let mut process = Command::new(binary())
             .args(["--name", "default", "--data-dir"])
             .arg(dir.path().join("data"))

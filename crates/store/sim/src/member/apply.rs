@@ -54,7 +54,8 @@ impl Running {
     }
 
     fn apply_entry(&mut self, entry: Entry, context: &mut Context<'_>) -> Result<()> {
-        let (index, term) = (entry.index, entry.term);
+        let index = entry.index;
+        let term = entry.term;
         if Term(term) != self.state.applied().1 {
             self.begin_term(Term(term), context)?;
         }

@@ -35,7 +35,8 @@ pub(crate) struct Renewing {
 
 impl Leases {
     pub(super) fn new(context: &Context<'_>) -> Self {
-        let (interval, grace) = (context.scale.of(TICK * LEASE_TICKS), context.scale.of(TICK * ELECTION_TICKS as u64));
+        let interval = context.scale.of(TICK * LEASE_TICKS);
+        let grace = context.scale.of(TICK * ELECTION_TICKS as u64);
         Self { clock: LeaseClock::new(interval, grace, context.time()), waiting: BTreeMap::new(), term: Term(0) }
     }
 }

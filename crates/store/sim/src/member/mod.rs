@@ -107,7 +107,8 @@ impl Member {
                 return Ok(());
             }
         };
-        let (applied, last_index) = (tables.applied().0.0, recovered.last_index());
+        let applied = tables.applied().0.0;
+        let last_index = recovered.last_index();
         ensure!(
             recovered.start.index <= applied && applied <= last_index,
             "member {}: the tables contain {applied}, the log {} to {last_index}",
@@ -179,7 +180,9 @@ impl Member {
     /// Releases log entries that the durable tables replace, except for the last `keep`.
     pub(crate) fn release_log(&mut self, keep: u64, flaw: Option<Flaw>) -> Result<()> {
         let Some(running) = self.running.as_ref().filter(|running| running.log.is_idle()) else { return Ok(()) };
-        let (durable, log_start, node) = (self.disk.durable_applied(), self.disk.log_start(), running.node());
+        let durable = self.disk.durable_applied();
+        let log_start = self.disk.log_start();
+        let node = running.node();
         let start = if flaw == Some(Flaw::CutsLogOnlyInMemory) {
             let index = durable.0.saturating_sub(keep).max(log_start);
             node.term_of(index).map(|term| LogStart { index, term, membership: node.membership() })

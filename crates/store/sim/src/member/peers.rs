@@ -52,7 +52,8 @@ impl Running {
         if self.peers.accepted.contains(&(sender.id, sender.run)) {
             return Ok(true);
         }
-        let (id, roster) = (MemberId(sender.id), roster_of(disk)?);
+        let id = MemberId(sender.id);
+        let roster = roster_of(disk)?;
         let standing = self.peers.addresses.standing(id);
         let accepted = match context.flaw {
             Some(Flaw::RejectsUnknownPeers) if standing == Standing::Unknown => Err(Rejection::Unknown),
@@ -105,7 +106,8 @@ impl Running {
         if disk.is_admitted() {
             return Ok(());
         }
-        let (own, listed) = (MemberId(self.id), self.state.members().cloned().collect::<Vec<_>>());
+        let own = MemberId(self.id);
+        let listed = self.state.members().cloned().collect::<Vec<_>>();
         let answers = std::mem::take(&mut self.peers.answers);
         self.peers.asked = admission::current_members(own, &self.peers.asked, &answers).to_vec();
 

@@ -107,7 +107,8 @@ impl WatchStream {
         let published = if context.flaw == Some(Flaw::StaleProgress) { self.published_before } else { published };
 
         for notification in self.progress.poll(published, [BUSY, QUIET], position) {
-            let (revision, seen) = (notification.revision, self.seen);
+            let revision = notification.revision;
+            let seen = self.seen;
             ensure!(
                 revision >= seen,
                 "a progress notification has revision {revision}, after revision {seen} was sent"

@@ -92,7 +92,8 @@ pub(crate) struct Running {
 
 impl Running {
     pub(super) fn new(driver: Driver<Simulated>, state: State<MemTables>, context: &mut Context<'_>) -> Self {
-        let (id, (applied, term)) = (driver.node().id(), state.applied());
+        let id = driver.node().id();
+        let (applied, term) = state.applied();
         let mut running = Running {
             id,
             recovered_bytes: driver.node().bytes_in_memory(),
@@ -238,7 +239,9 @@ impl Running {
         waiter: Waiter,
         context: &mut Context<'_>,
     ) {
-        let (data, only_in_term, since) = (command.encode().into(), term.map(|term| term.0), context.time());
+        let data = command.encode().into();
+        let only_in_term = term.map(|term| term.0);
+        let since = context.time();
         self.received.push(Input::Propose(Proposal { data, change: None, only_in_term, waiter, since }));
         self.wake(context);
     }
@@ -265,7 +268,8 @@ impl Running {
             Request::Read { range, .. } => context.effects.push(self.read(request, &range)?),
             Request::Renew(id) => self.begin_renewal(request, id, context),
             Request::Propose { command, change } => {
-                let (waiter, since) = (Waiter::Client(request, crc32c::crc32c(&command)), context.time());
+                let waiter = Waiter::Client(request, crc32c::crc32c(&command));
+                let since = context.time();
                 let proposal = Proposal { data: command.into(), change, only_in_term: None, waiter, since };
                 self.received.push(Input::Propose(proposal));
             }
@@ -415,7 +419,9 @@ impl Running {
         context.invariants.check_leader(self.id, status)?;
         if (status.leader, status.term) != self.leader {
             self.leader = (status.leader, status.term);
-            let (id, leader, term) = (self.id, status.leader, status.term);
+            let id = self.id;
+            let leader = status.leader;
+            let term = status.term;
             context.effects.push(Effect::Note(format!("{id} follows {leader} in term {term}")));
         }
         Ok(())

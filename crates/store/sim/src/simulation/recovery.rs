@@ -93,7 +93,8 @@ impl Simulation {
         match &self.phase {
             Phase::Faults => {}
             Phase::Serving(served) => {
-                let (unproven, has_renewed) = (self.unproven_members(), served.has_renewed);
+                let unproven = self.unproven_members();
+                let has_renewed = served.has_renewed;
                 if unproven.is_empty() && has_renewed {
                     self.note("every member of the majority has served");
                     self.phase = Phase::Converging(self.now);

@@ -14,7 +14,8 @@ impl Simulation {
         if self.phase.is_converging() {
             return Ok(());
         }
-        let (id, unproven) = (self.next_request_id(), self.unproven_members());
+        let id = self.next_request_id();
+        let unproven = self.unproven_members();
         let client = &mut self.clients[number];
         client.member = unproven.get(number % unproven.len().max(1)).copied().unwrap_or(client.member);
 
@@ -29,7 +30,8 @@ impl Simulation {
         if self.phase.is_converging() {
             return Ok(());
         }
-        let (id, asked) = (self.next_request_id(), self.random_member());
+        let id = self.next_request_id();
+        let asked = self.random_member();
         let request = self.holders[number].next_request(id, self.now, self.scale, &mut self.rng);
         let leader = self.members[&asked].original().map_or(0, |running| running.node().status().leader);
         let member = if matches!(request, Request::Renew(_)) { leader } else { asked };

@@ -36,7 +36,8 @@ pub struct Failure {
 
 impl std::fmt::Display for Failure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (seed, error) = (self.seed, &self.error);
+        let seed = self.seed;
+        let error = &self.error;
         write!(f, "seed {seed}: {error:#}. EYRIE_SEED={seed} runs it again and prints every step")
     }
 }

@@ -76,7 +76,9 @@ impl Role {
 }
 
 fn permission(bytes: &[u8]) -> Result<Permission, RowError> {
-    let (mut access, mut key, mut range_end) = (0, 0..0, 0..0);
+    let mut access = 0;
+    let mut key = 0..0;
+    let mut range_end = 0..0;
     let mut reader = Reader { bytes, at: 0 };
     while let Some(field) = reader.field()? {
         match field {

@@ -78,13 +78,15 @@ impl IndexBuilder {
 
     /// Sorts the records of some keys and fills leaves from them.
     fn part(&self, is_wanted: &dyn Fn(&[u8]) -> bool) -> Part {
-        let (records, mut places) = (&self.records, Vec::with_capacity(self.count));
+        let records = &self.records;
+        let mut places = Vec::with_capacity(self.count);
         places.extend(records.keys().filter(|(_, key)| is_wanted(key)).map(|(place, _)| Sortable::from(place)));
         key_sort::sort(&mut places, |place| records.read(place).key);
         let mut sorted = places.chunks(FETCHED_AT_ONCE).flat_map(|places| fetch(records, places)).peekable();
         let mut part = Part { leaves: Vec::with_capacity(places.len() / KEYS_MAX + 1), leased: Vec::new() };
         let mut marks: Vec<Mark> = Vec::new();
-        let (mut names, mut histories) = (Vec::with_capacity(KEYS_MAX), Vec::with_capacity(KEYS_MAX));
+        let mut names = Vec::with_capacity(KEYS_MAX);
+        let mut histories = Vec::with_capacity(KEYS_MAX);
         while let Some(record @ Record { mark, key: name, .. }) = sorted.next() {
             marks.push(mark);
             let next = sorted.peek();

@@ -54,7 +54,8 @@ impl Collected {
             self.buffers.push(Vec::with_capacity(BUFFER_LEN.max(len)));
         }
         let buffer = self.buffers.last_mut().expect("one was added");
-        let (Position { main, sub }, has_meta) = (mark.position(), meta != RecordMeta::of_first_put(mark));
+        let Position { main, sub } = mark.position();
+        let has_meta = meta != RecordMeta::of_first_put(mark);
         buffer.extend_from_slice(&main.to_le_bytes());
         buffer.extend_from_slice(&sub.to_le_bytes());
         buffer.extend_from_slice(&fits(key.len()).to_le_bytes());
@@ -72,7 +73,8 @@ impl Collected {
         let main = i64::from_le_bytes(head[..8].try_into().expect("8 bytes"));
         let sub = u32::from_le_bytes(head[8..12].try_into().expect("4 bytes"));
         let (key, rest) = rest.split_at(u32::from_le_bytes(head[12..16].try_into().expect("4 bytes")) as usize);
-        let (at, flags) = (Position { main, sub }, head[16]);
+        let at = Position { main, sub };
+        let flags = head[16];
         let mark = if flags & TOMBSTONE == 0 { Mark::live(at) } else { Mark::tombstone(at) };
         Record { mark, key, meta: &rest[..if flags & HAS_META == 0 { 0 } else { META_LEN }] }
     }

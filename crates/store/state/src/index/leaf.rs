@@ -98,7 +98,8 @@ impl Leaf {
         let Some(rest) = key.strip_prefix(&*self.prefix) else {
             return Err(if key < &*self.prefix { 0 } else { self.len() });
         };
-        let (mut from, mut to) = (0, self.len());
+        let mut from = 0;
+        let mut to = self.len();
         while from < to {
             let middle = from.midpoint(to);
             match self.rest(middle).cmp(rest) {
@@ -136,7 +137,8 @@ impl Leaf {
         reserve(&mut self.rests, rest.len());
         reserve(&mut self.ends, 1);
         reserve(&mut self.histories, 1);
-        let (old_len, behind) = (self.rests.len(), begin + rest.len());
+        let old_len = self.rests.len();
+        let behind = begin + rest.len();
         self.rests.resize(old_len + rest.len(), 0);
         self.rests.copy_within(begin..old_len, behind);
         self.rests[begin..behind].copy_from_slice(rest);
@@ -199,7 +201,8 @@ impl Leaf {
 
     /// Removes the second half and returns it.
     fn split(&mut self) -> Leaf {
-        let (middle, len) = (self.len() / 2, self.len());
+        let middle = self.len() / 2;
+        let len = self.len();
         let behind = self.histories.split_off(middle);
         let second = Leaf::of(&self.prefix, (middle..len).map(|at| self.rest(at)), behind);
         let histories = std::mem::take(&mut self.histories);

@@ -136,7 +136,9 @@ proptest! {
 
     #[test]
     fn the_index_equals_a_plain_map(steps in prop::collection::vec(step(), 1..30)) {
-        let (mut index, mut model, mut revision) = (KeyIndex::default(), Model::new(), 1);
+        let mut index = KeyIndex::default();
+        let mut model = Model::new();
+        let mut revision = 1;
         let mut compacted = 0;
         for step in steps {
             match step {
@@ -158,7 +160,8 @@ proptest! {
                     #[allow(clippy::cast_possible_truncation)]
                     let at = (revision as f64 * share) as i64;
                     compacted = compacted.max(at);
-                    let (mut cursor, mut dropped) = (None, 0);
+                    let mut cursor = None;
+                    let mut dropped = 0;
                     loop {
                         let mut marks = Vec::new();
                         cursor = index.compact(at, cursor.as_deref(), budget, &mut marks);

@@ -133,7 +133,8 @@ impl<V: Default> IntervalMap<V> {
             return (NONE, NONE);
         }
         let node = &self.nodes[at as usize];
-        let (left, right) = (node.left, node.right);
+        let left = node.left;
+        let right = node.right;
         if node.span < *span || (with && node.span == *span) {
             let (a, b) = self.split(right, span, with);
             self.nodes[at as usize].right = a;

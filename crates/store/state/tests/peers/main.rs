@@ -31,9 +31,11 @@ impl Upstream {
         let bin = std::env::var_os("EYRIE_PEER_ETCD")
             .map_or_else(|| eyrie_test_support::peers::old_etcd().unwrap(), PathBuf::from);
         let port = || ports::free().unwrap();
-        let (client, peer) = (port(), port());
+        let client = port();
+        let peer = port();
         let dir = std::env::temp_dir().join(format!("eyrie-upstream-{client}"));
-        let (client_url, peer_url) = (format!("http://127.0.0.1:{client}"), format!("http://127.0.0.1:{peer}"));
+        let client_url = format!("http://127.0.0.1:{client}");
+        let peer_url = format!("http://127.0.0.1:{peer}");
         let server = Process::new(bin.join("etcd"))
             .arg("--data-dir")
             .arg(&dir)

@@ -241,7 +241,8 @@ fn show_prev(prev: &[KeyValue]) -> String {
 
 fn show_kv(kv: &KeyValue) -> String {
     let KeyValue { key, create_revision, mod_revision, version, value, lease } = kv;
-    let (key, value) = (key.escape_ascii(), value.escape_ascii());
+    let key = key.escape_ascii();
+    let value = value.escape_ascii();
     let lease = if lease.0 == 0 { String::new() } else { format!(" lease={lease}") };
     format!("{key}={value} create={create_revision} mod={mod_revision} version={version}{lease}")
 }

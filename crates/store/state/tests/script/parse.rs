@@ -190,7 +190,8 @@ impl<'a> Words<'a> {
             "raise" => Command::AlarmActivate { kind: self.alarm(), member: member(self.number()) },
             "lift" => Command::AlarmDeactivate { kind: self.alarm(), member: member(self.number()) },
             "join" => {
-                let (id, url) = (member(self.number()), self.next().to_owned());
+                let id = member(self.number());
+                let url = self.next().to_owned();
                 let learner = self.flag("learner");
                 Command::MemberAdd(Member {
                     id,

@@ -180,7 +180,8 @@ impl Walk<'_> {
 
     /// The rows of a small bucket, if all are intact.
     fn rows(&mut self, bucket: Bucket, root: BucketRoot) -> Option<Rows> {
-        let (mut rows, mut is_intact) = (Rows::new(), true);
+        let mut rows = Rows::new();
+        let mut is_intact = true;
         self.bucket(root, &mut |leaf| match leaf {
             Some(leaf) => rows.extend((0..leaf.count()).map(|index| leaf.pair(index))),
             None => is_intact = false,

@@ -30,7 +30,8 @@ impl EtcdLogReader {
     /// Adds a segment to `log`, and returns the offset after its last intact record.
     pub(super) fn read(&mut self, segment: &Segment<'_>, log: &mut MemberLog, damage: &mut Vec<String>) -> usize {
         self.is_founding = segment.sequence == 0;
-        let (mut at, mut end) = (0, 0);
+        let mut at = 0;
+        let mut end = 0;
         while at < segment.used {
             let Some((record, next)) = frame_at(segment.bytes, at) else {
                 at += FRAME_WORD_LEN;

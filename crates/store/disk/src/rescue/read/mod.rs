@@ -78,7 +78,9 @@ pub(super) fn read_directory(path: &Path, wal_dir: Option<&Path>) -> Result<Dire
     if requested.is_none()
         && let Some(owner) = datadir::find_other_owner(path, wal_dir)
     {
-        let (path, log, owner) = (path.display(), wal_dir.display(), owner.display());
+        let path = path.display();
+        let log = wal_dir.display();
+        let owner = owner.display();
         let what = format!("{path} is a copy of {owner}, and the log in {log} belongs to that original");
         return Err(Error::new(ErrorKind::NotRescuable, what)
             .advise("pass the copy of the log with --from-wal-dir, or put it into the copy's folder `wal`"));

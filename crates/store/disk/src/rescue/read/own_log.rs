@@ -67,7 +67,9 @@ fn read_records(
     log: &mut MemberLog,
     damage: &mut Vec<String>,
 ) -> (usize, Continuation) {
-    let (mut at, mut end, mut previous) = (HEADER_LEN, HEADER_LEN, salt);
+    let mut at = HEADER_LEN;
+    let mut end = HEADER_LEN;
+    let mut previous = salt;
     let mut continuation = Continuation::Unknown;
     while at < segment.used {
         let frame = plausible_len(segment.bytes, at).and_then(|_| format::frame(segment.bytes, at, salt).ok());

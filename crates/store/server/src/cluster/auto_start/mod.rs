@@ -54,7 +54,8 @@ pub(crate) fn prepare(config: &Config, dialer: &Dialer, archive: Option<&Archive
 
 fn move_obsolete_data_aside(config: &Config, dialer: &Dialer, others: &[Member]) -> Result<(), Fatal> {
     let dir = DataDir::open(&config.data_dir, config.wal_dir.as_deref())?;
-    let (cluster, member) = (dir.identity().cluster, dir.identity().member);
+    let cluster = dir.identity().cluster;
+    let member = dir.identity().member;
     // A damaged file is left to the start, which repairs the member.
     let Some(file) = PeersFile::read(dir.path()).ok().flatten().filter(|file| file.member == member.0) else {
         return Ok(());

@@ -21,7 +21,8 @@ pub(super) async fn check_hello(shared: &Arc<MemberState>, hello: Option<wire::H
     let hello = hello.ok_or_else(|| Status::invalid_argument("the first message does not identify its sender"))?;
     if let Err(status) = admit(shared, &hello).await {
         if status.code() != tonic::Code::Unavailable {
-            let (peer, why) = (format!("{:x}", hello.from), status.message().to_owned());
+            let peer = format!("{:x}", hello.from);
+            let why = status.message().to_owned();
             log_warn!("rejected a connection from a peer", "remote-peer-id" = &peer, "error" = &why);
             shared.rival.note_rejected(&hello.peer_urls);
         }
@@ -109,7 +110,8 @@ fn check_names(shared: &MemberState, hello: &wire::Hello) -> Result<(), Status> 
 
 /// Both members log this text, so it names them by their IDs.
 fn rejected(why: Rejection, hello: &wire::Hello) -> Status {
-    let (from, to) = (hello.from, hello.to);
+    let from = hello.from;
+    let to = hello.to;
     let lost_data = |lost: u64, witness: u64| {
         Status::failed_precondition(format!(
             "member {witness:x} has recorded a different data directory for member {lost:x}, so {lost:x} may have lost \

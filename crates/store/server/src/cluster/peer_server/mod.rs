@@ -151,7 +151,8 @@ impl Endpoint {
             }
             Err(error) => {
                 if self.rejections.allow() {
-                    let (from, error) = (from.map_or("unix".into(), |from| from.to_string()), error.to_string());
+                    let from = from.map_or("unix".into(), |from| from.to_string());
+                    let error = error.to_string();
                     log_warn!("rejected connection from a peer", "remote-addr" = &from, "error" = &error);
                 }
             }

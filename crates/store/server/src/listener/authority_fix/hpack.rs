@@ -80,7 +80,9 @@ impl EncodedString<'_> {
 
         let mut decoded = Vec::new();
         // The bits of the current symbol, their number, and the first code of that length.
-        let (mut code, mut bits, mut first_code) = (0, 0, 0);
+        let mut code = 0;
+        let mut bits = 0;
+        let mut first_code = 0;
         for bit in self.bytes.iter().flat_map(|byte| (0..8).rev().map(move |at| usize::from(byte >> at & 1))) {
             let symbols = SYMBOLS_BY_BITS.get(bits)?;
             code = code << 1 | bit;

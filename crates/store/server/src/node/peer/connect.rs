@@ -46,7 +46,8 @@ pub(super) async fn keep_connected(shared: Arc<MemberState>, link: Arc<Link>) {
         if was_up {
             shared.inbox.put_from_peer(vec![Input::PeerLost(link.member)]);
         }
-        let (peer, error) = (format!("{:x}", link.member), why.to_string());
+        let peer = format!("{:x}", link.member);
+        let error = why.to_string();
         if is_removal(&why) && DataDir::is_replacing(&shared.data_dir, shared.identity.member) {
             return shared.ending.end_to_rebuild("it requested its own replacement, which was interrupted".into());
         }
@@ -193,7 +194,8 @@ impl Dialer {
 
     /// Connects to a peer at the URLs that its link has at that time.
     fn connector(&self, link: &Arc<Link>) -> Connector {
-        let (dialer, link) = (self.clone(), link.clone());
+        let dialer = self.clone();
+        let link = link.clone();
         Connector::new(move || dialer.clone().connect_any(link.urls_to_dial()))
     }
 

@@ -52,7 +52,8 @@ pub(super) async fn introduce(shared: Arc<MemberState>) {
 
 /// Why a member must not start whose ID has run with other data.
 pub(crate) fn lost_data_message(id: MemberId, name: &str, peer_urls: &str, dir: &Path) -> String {
-    let (id, dir) = (id.0, dir.display());
+    let id = id.0;
+    let dir = dir.display();
     format!(
         "member {id:x} has already been bootstrapped: {name} has run in this cluster, but its data is not in {dir}. \
          The member has not started, because its vote could lose acknowledged writes. Never use an earlier copy of \
@@ -84,7 +85,8 @@ async fn ask_once(
     listed: &Arc<[Member]>,
     current: &mut Vec<Member>,
 ) -> Result<Admission, eyrie_disk::Error> {
-    let (own, cluster) = (shared.identity.member, shared.identity.cluster);
+    let own = shared.identity.member;
+    let cluster = shared.identity.cluster;
     let roster = update_roster(shared, |roster| roster::to_wire(roster)).await?;
     let request = MembersRequest { cluster: cluster.0, roster: Some(roster) };
 

@@ -54,7 +54,8 @@ pub(super) async fn ask_each<T, F: Future<Output = Result<tonic::Response<T>, St
     limit: Duration,
     call: impl Fn(PeerClient<Channel>) -> F,
 ) -> Responses<T> {
-    let (mut answers, mut failures) = (Vec::new(), Vec::new());
+    let mut answers = Vec::new();
+    let mut failures = Vec::new();
     let mut asking = Vec::with_capacity(urls.len());
     for url in urls {
         asking.push(tokio::time::timeout(limit, ask(dialer, url, &call)));

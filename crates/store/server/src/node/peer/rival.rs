@@ -159,7 +159,8 @@ impl<'a> RivalCheck<'a> {
         let mut guard = shared.rival.guard.lock();
         let earlier = guard.arrival();
         guard.update(&own, &credentials, &stores, shared.clock.now());
-        let (block, arrival) = (guard.block().cloned(), guard.arrival());
+        let block = guard.block().cloned();
+        let arrival = guard.arrival();
         drop(guard);
 
         shared.rival.set_seen(block.is_some());

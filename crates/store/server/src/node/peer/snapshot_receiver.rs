@@ -209,7 +209,8 @@ fn receive_all(receiver: &Weak<SnapshotReceiver>, chunks: &Receiver<ReceivedChun
             }
             continue;
         };
-        let (shared, name) = (chunk.shared.clone(), chunk.name);
+        let shared = chunk.shared.clone();
+        let name = chunk.name;
         shared.metrics.server.snapshot_apply_in_progress.inc();
         // Drop an older part first: the new one uses the same file name.
         let begun = part.take().filter(|part| chunk.first > 0 && part.pieces() == chunk.first);
@@ -243,7 +244,8 @@ enum Taken {
 
 fn receive_chunk(dir: &Path, part: Option<Incoming>, chunk: &mut ReceivedChunk) -> Result<Taken, String> {
     let mark = chunk.message.snapshot().ok_or("the message has no snapshot")?;
-    let (peer, pieces) = (format!("{:x}", chunk.name.from), chunk.first);
+    let peer = format!("{:x}", chunk.name.from);
+    let pieces = chunk.first;
     let fault = |fault: eyrie_disk::Error| fault.to_string();
     let mut incoming = match part {
         Some(part) => {

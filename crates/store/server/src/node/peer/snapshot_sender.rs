@@ -68,7 +68,8 @@ async fn send_all(shared: &Arc<MemberState>, link: &Arc<Link>, message: Message)
     let number = NUMBER.fetch_add(1, Ordering::Relaxed);
     let sending = Sending { shared: shared.clone(), link: link.clone(), raft, number };
     let mut outgoing = Outgoing::new(view);
-    let (mut first, mut moved) = (0, Instant::now());
+    let mut first = 0;
+    let mut moved = Instant::now();
     loop {
         let (back, ended) = sending.send_from(outgoing, first).await;
         let why = match ended {
@@ -78,7 +79,8 @@ async fn send_all(shared: &Arc<MemberState>, link: &Arc<Link>, message: Message)
         };
         outgoing = back.ok_or_else(|| why.clone())?;
         let Some(next) = sending.place(&why, first).await? else { return Ok(mark.index) };
-        let (peer, index) = (format!("{:x}", link.member), mark.index);
+        let peer = format!("{:x}", link.member);
+        let index = mark.index;
         log_info!(
             "resuming an interrupted snapshot transfer",
             "remote-peer-id" = &peer,

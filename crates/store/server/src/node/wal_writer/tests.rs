@@ -28,7 +28,8 @@ fn entries_and_votes_are_synced_before_they_are_reported() {
             ("an entry and a marker", vec![entry(1), WalCommand::MarkSynced { commit: 0 }], 1),
         ] {
             let dir = tempfile::tempdir().unwrap();
-            let (meta, options) = (WalMeta { cluster: 1, member: 1 }, WalOptions { segment_bytes: SEGMENT_BYTES_MIN });
+            let meta = WalMeta { cluster: 1, member: 1 };
+            let options = WalOptions { segment_bytes: SEGMENT_BYTES_MIN };
             let wal = Wal::create(dir.path(), meta, &LogStart::default(), options).unwrap();
             let mut writer = WalWriter::new(wal, shared.clone(), true);
             for command in batch {
@@ -65,7 +66,8 @@ fn reports_that_wait_keep_the_newest_write_and_a_failure() {
 #[test]
 fn a_write_without_room_is_not_reported_and_holds_back_later_ones() {
     let dir = tempfile::tempdir().unwrap();
-    let (log, meta) = (dir.path().join("log"), WalMeta { cluster: 1, member: 1 });
+    let log = dir.path().join("log");
+    let meta = WalMeta { cluster: 1, member: 1 };
     let wal = Wal::create(&log, meta, &LogStart::default(), WalOptions::default()).unwrap();
     let mut writer = WalWriter::new(wal, stopped_member(dir.path()), true);
     // more than any segment holds
@@ -111,7 +113,8 @@ fn stopped_member(dir: &Path) -> Arc<MemberState> {
 fn unsynced_bytes_before_last_record(dir: &Path) -> usize {
     let bytes = fs::read(dir.join("0000000000000000-0000000000000001.wal")).unwrap();
     let number_at = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().unwrap()) as usize;
-    let (mut last, mut next) = (0, 64);
+    let mut last = 0;
+    let mut next = 64;
     while number_at(next) > 0 {
         last = next;
         next += (16 + number_at(next)).next_multiple_of(8);

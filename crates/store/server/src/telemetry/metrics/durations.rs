@@ -37,7 +37,9 @@ impl Durations {
     }
 
     fn histogram(&self) -> Histogram {
-        let (mut histogram, mut buckets, mut count) = (Histogram::default(), Vec::new(), 0);
+        let mut histogram = Histogram::default();
+        let mut buckets = Vec::new();
+        let mut count = 0;
         let (last, bounded) = self.counts.split_last().expect(CONSTANT);
         for (power, values) in (0_i32..).zip(bounded) {
             count += values.load(Relaxed);

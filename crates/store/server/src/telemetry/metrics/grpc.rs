@@ -424,7 +424,8 @@ struct Frames {
 impl Frames {
     /// How many messages begin in `data`, and how many of its bytes are message content.
     fn count(&mut self, mut data: &[u8]) -> (u64, u64) {
-        let (mut messages, mut bytes) = (0, 0);
+        let mut messages = 0;
+        let mut bytes = 0;
         while !data.is_empty() {
             if self.rest > 0 {
                 let part = self.rest.min(data.len());
@@ -456,7 +457,8 @@ mod tests {
         let stream = [&[0, 0, 0, 0, 3][..], b"abc", &[0, 0, 0, 0, 0], &[0, 0, 0, 1, 0], &[7; 256]].concat();
         for cut in 0..stream.len() {
             let mut frames = Frames::default();
-            let (first, second) = (frames.count(&stream[..cut]), frames.count(&stream[cut..]));
+            let first = frames.count(&stream[..cut]);
+            let second = frames.count(&stream[cut..]);
             assert_eq!((first.0 + second.0, first.1 + second.1), (3, 259), "cut at {cut}");
         }
     }
