@@ -1,4 +1,4 @@
-//! Encodes and decodes change-log segments. Format: `docs/format/tail.md`.
+//! Encodes and decodes change-log segments. Format: `docs/dev/format/tail.md`.
 
 use bytes::{Buf, BufMut, Bytes};
 use eyrie_basics::UnixMillis;

@@ -8,7 +8,7 @@
 //! A snapshot chain, or chain, is a full snapshot with the change-log segments that continue it.
 //!
 //! Pure functions: no network, clock or cryptography, and no knowledge of the contents of snapshot files. The formats
-//! are specified in docs/format/archive.md.
+//! are specified in docs/dev/format/archive.md.
 
 pub mod assessment;
 pub mod catalog;

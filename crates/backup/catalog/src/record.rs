@@ -1,7 +1,7 @@
 //! Catalog records: one small record per event, which commits the files that it names.
 //!
 //! Files are written first, the record last. So a file that no record names is invisible to readers, and every record
-//! names complete files only. The format is frozen, see docs/format/archive.md: a release may add record types and
+//! names complete files only. The format is frozen, see docs/dev/format/archive.md: a release may add record types and
 //! fields, but never changes or reuses one.
 
 mod copied;
@@ -255,8 +255,8 @@ pub struct FullTaken {
     /// absent if not determined.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub milvus_roots: Option<Vec<String>>,
-    /// Hash of the changes of the last revision (docs/format/tail.md). A writer that resumes uses it to detect whether
-    /// the source still has the same history.
+    /// Hash of the changes of the last revision (docs/dev/format/tail.md). A writer that resumes uses it to detect
+    /// whether the source still has the same history.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end: Option<Sha256>,
     /// The snapshot's collections; absent if not determined.
@@ -315,15 +315,15 @@ pub struct Segment {
     pub last_at_ms: UnixMillis,
     /// Number of events.
     pub events: u64,
-    /// Hash of the changes of the last revision (docs/format/tail.md). A writer that resumes uses it to detect whether
-    /// the source still has the same history.
+    /// Hash of the changes of the last revision (docs/dev/format/tail.md). A writer that resumes uses it to detect
+    /// whether the source still has the same history.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end: Option<Sha256>,
     /// The hash by which the next segment refers to this one, if it is not the hash of `plain`: this is a merged
     /// segment, and the next one refers to the last segment that it replaced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub followed_as: Option<Sha256>,
-    /// The content, in the format of docs/format/tail.md.
+    /// The content, in the format of docs/dev/format/tail.md.
     pub plain: Plain,
     /// The stored file. It need not exist while `inline` has its bytes.
     pub stored: Stored,

@@ -30,7 +30,7 @@
 //! 4. Decide what a restore does with it: `why_dropped` in `metadata/transform/mod.rs`, or `metadata/transform/queue.rs` if that
 //!    depends on the queue. For an older Milvus, see `metadata/downgrade.rs`. If the value has paths as text, add their fields to
 //!    `move_paths`; otherwise a restore to another root keeps the old paths.
-//! 5. Describe it in docs/format/milvus.md. Copy lines in `tests/golden/v3_0_1.txt`, and run
+//! 5. Describe it in docs/dev/format/milvus.md. Copy lines in `tests/golden/v3_0_1.txt`, and run
 //!    `EYRIE_BLESS=1 cargo test -p eyrie-milvus-formats golden::`, which writes what a backup sees in these keys.
 
 mod data;

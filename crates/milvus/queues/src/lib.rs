@@ -1,6 +1,6 @@
 //! Reads and rebuilds the message queue that is Milvus's write-ahead log: rocksmq, Kafka, Pulsar or Woodpecker.
 //!
-//! Messages are opaque here. `docs/format/queues.md` describes what is read and written of each queue.
+//! Messages are opaque here. `docs/dev/format/queues.md` describes what is read and written of each queue.
 //!
 //! # Adding a queue
 //!
@@ -12,7 +12,7 @@
 //!    Milvus's setting `mq.type` is compared: search for `"pulsar"`.
 //! 3. In the crate `deployment`, add a variant to `Queue` in `settings/queue.rs`, read it from Milvus's settings there, and list
 //!    these settings in `settings/table.rs`.
-//! 4. Describe it in docs/format/queues.md and docs/rows.md.
+//! 4. Describe it in docs/dev/format/queues.md and docs/rows.md.
 //! 5. It must pass `tests/conformance.rs`. Copy `tests/peers/heavy/pulsar.rs` to run that suite on the real broker, and add the
 //!    queue to the black-box test `rows::real_milvus`.
 

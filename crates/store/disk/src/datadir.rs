@@ -1,6 +1,6 @@
 //! The data directory: its layout, its identity, and whether a store may be created or opened in it.
 //!
-//! A store is created in four steps (docs/format/datadir.md). Nothing is acknowledged before the last one, so an
+//! A store is created in four steps (docs/dev/format/datadir.md). Nothing is acknowledged before the last one, so an
 //! unfinished directory may be created again; a finished one with missing parts never is.
 
 mod etcd_format;

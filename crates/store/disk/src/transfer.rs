@@ -8,7 +8,7 @@
 //! [`Outgoing`] records where each piece begins, [`Incoming`] counts the received ones.
 //!
 //! A file named `tables.snapshot-INDEX` is complete. It replaces the tables after the log was reset to INDEX;
-//! [`finish_install`] completes that after a crash in between (docs/format/datadir.md).
+//! [`finish_install`] completes that after a crash in between (docs/dev/format/datadir.md).
 
 use std::fs;
 use std::path::{Path, PathBuf};

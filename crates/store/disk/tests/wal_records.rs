@@ -95,7 +95,7 @@ fn crashed_log() -> (tempfile::TempDir, PathBuf, Vec<Entry>) {
     (copy, file, entries.to_vec())
 }
 
-/// Where each record of a segment begins, and where the last one ends (docs/format/wal.md).
+/// Where each record of a segment begins, and where the last one ends (docs/dev/format/wal.md).
 fn record_offsets(bytes: &[u8]) -> Vec<usize> {
     let next = |&at: &usize| match number_at(bytes, at) {
         0 => None,

@@ -1,4 +1,5 @@
-//! Encoding of a [`Command`] in the Raft log. Its numbers are frozen; `docs/format/command.md` is the specification.
+//! Encoding of a [`Command`] in the Raft log. Its numbers are frozen; `docs/dev/format/command.md` is the
+//! specification.
 //!
 //! ```text
 //! version (1) │ author, if there is one │ kind (1) │ fields of that kind …

@@ -1,8 +1,8 @@
 //! Encoding of etcd's buckets: history records, leases, alarms, revisions.
 //!
 //! Records are protobuf messages of etcd's `mvccpb`, `leasepb` and `etcdserverpb`. They are encoded by hand in etcd's
-//! field order without zero fields, so that hashes and snapshots are equal byte for byte. See `docs/format/records.md`.
-//! This module does not depend on how records are used.
+//! field order without zero fields, so that hashes and snapshots are equal byte for byte. See
+//! `docs/dev/format/records.md`. This module does not depend on how records are used.
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! Encodes and decodes the files of the row log. Format: `docs/format/rows.md`.
+//! Encodes and decodes the files of the row log. Format: `docs/dev/format/rows.md`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The directory of an opened point in time. `docs/format/opened.md` describes it.
+//! The directory of an opened point in time. `docs/dev/format/opened.md` describes it.
 
 use std::fs::{File, TryLockError};
 use std::io::{self, Read, Write};

@@ -1,4 +1,4 @@
-//! The durable records of the overlay, in redb. `docs/format/opened.md` describes them.
+//! The durable records of the overlay, in redb. `docs/dev/format/opened.md` describes them.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -59,7 +59,7 @@ pub(super) struct Record {
 }
 
 impl Record {
-    /// Parses a record (docs/format/archive.md); `None` if it does not match the checksum in its frame.
+    /// Parses a record (docs/dev/format/archive.md); `None` if it does not match the checksum in its frame.
     pub(super) fn parse(file: &[u8]) -> Option<Self> {
         let framed = str::from_utf8(file).ok()?.strip_prefix("{\"record\":")?.strip_suffix("\"}\n")?;
         let (text, recorded_hash) = framed.rsplit_once(",\"sha256\":\"")?;

@@ -1,4 +1,4 @@
-//! Constants and meta page of the bbolt file format, as described in `docs/format/snapshot.md`.
+//! Constants and meta page of the bbolt file format, as described in `docs/dev/format/snapshot.md`.
 
 pub(crate) const MAGIC: u32 = 0xED0C_DAED;
 pub(crate) const VERSION: u32 = 2;

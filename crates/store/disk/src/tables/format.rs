@@ -1,4 +1,4 @@
-//! Encoding of the tables: keys, values and the header (docs/format/tables.md).
+//! Encoding of the tables: keys, values and the header (docs/dev/format/tables.md).
 //!
 //! No I/O. Every value contains a checksum, which also covers its key.
 

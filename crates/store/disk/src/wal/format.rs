@@ -1,4 +1,4 @@
-//! Encoding of the log: segment header, record header, record bodies (docs/format/wal.md).
+//! Encoding of the log: segment header, record header, record bodies (docs/dev/format/wal.md).
 //!
 //! No I/O. Decoders never panic on invalid input, and never allocate by a length that they read.
 

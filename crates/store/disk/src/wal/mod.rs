@@ -5,8 +5,8 @@
 //!           0000000000000000-…1.wal  0000000000000001-…9.wal  next.tmp (preallocated)
 //! ```
 //! Every record contains the CRC of the preceding one and the offset up to which the segment was synced when it was
-//! written. This distinguishes a torn write from corruption (docs/format/wal.md). The caller decides which entries to
-//! keep.
+//! written. This distinguishes a torn write from corruption (docs/dev/format/wal.md). The caller decides which entries
+//! to keep.
 
 mod allocator;
 pub(crate) mod format;

@@ -1,4 +1,4 @@
-//! Recovery: replays the log and distinguishes a torn write from corruption (docs/format/wal.md).
+//! Recovery: replays the log and distinguishes a torn write from corruption (docs/dev/format/wal.md).
 //!
 //! Read-only; the caller removes a torn write.
 

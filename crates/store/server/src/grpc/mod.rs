@@ -12,8 +12,8 @@
 //! 4. Add its required role and its access to keys to `method_policy.rs`, and its JSON path to `http/gateway/routes.rs`.
 //! 5. A write that no command expresses needs a new kind of `Command` in the crate `state`. The compiler names most other places.
 //!    It does not ask for the decoder in `codec.rs`, a response in `response.rs`, the fuzzer's case, the parser of the test
-//!    scripts, or the number in docs/format/command.md. Older members stop at an unknown kind, so it must not be proposed before
-//!    every member runs the new release.
+//!    scripts, or the number in docs/dev/format/command.md. Older members stop at an unknown kind, so it must not be
+//!    proposed before every member runs the new release.
 //! 6. Add a row to `tests/src/auth/rows.rs` (who may call), and lines to a script in `tests/conversation/` (the same responses as
 //!    etcd).
 

@@ -1,4 +1,4 @@
-//! Encoding of the buckets `authUsers` and `authRoles`: etcd's `authpb` messages, see `docs/format/records.md`.
+//! Encoding of the buckets `authUsers` and `authRoles`: etcd's `authpb` messages, see `docs/dev/format/records.md`.
 
 use std::ops::Range;
 

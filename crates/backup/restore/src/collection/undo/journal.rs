@@ -1,6 +1,7 @@
 //! Records which requests are an undo's own, so that it can continue after an interruption, and can be taken back.
 //!
-//! A journal is lines of JSON in the state directory, with a copy in the archive; docs/format/undo.md describes them.
+//! A journal is lines of JSON in the state directory, with a copy in the archive; docs/dev/format/undo.md describes
+//! them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, TryLockError};

@@ -11,7 +11,7 @@
 //! requests  the sizes of requests, by which `unusual` tells a mistake from everyday writes
 //! ```
 //! [`prepare`] changes nothing. [`PreparedUndo::run`] can be interrupted at any point; the same request completes the
-//! rest. Neither future is `Send`. docs/design/undo.md has the reasons.
+//! rest. Neither future is `Send`. docs/dev/design/undo.md has the reasons.
 
 mod copies;
 mod dynamic_id;

@@ -9,7 +9,7 @@
 //! <root>/<name>/eyrie/manifest.json         Eyrie's own: sizes, checksums, failures         manifest
 //! ```
 //!
-//! docs/format/milvus-backup.md describes the format. This module does no I/O.
+//! docs/dev/format/milvus-backup.md describes the format. This module does no I/O.
 
 pub mod bm25;
 pub mod bundle;

@@ -3,7 +3,7 @@
 //! ```text
 //! binlogs, messages ─▶ RowLayout ─▶ rows ─▶ KeyHistory ─▶ Step ─▶ RowLayout ─▶ the columns of a request
 //! ```
-//! docs/design/undo.md has the reasons.
+//! docs/dev/design/undo.md has the reasons.
 
 mod change_list;
 mod history;

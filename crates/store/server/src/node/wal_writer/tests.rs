@@ -109,7 +109,7 @@ fn stopped_member(dir: &Path) -> Arc<MemberState> {
     started.shared
 }
 
-/// Reads the first segment as docs/format/wal.md describes it.
+/// Reads the first segment as docs/dev/format/wal.md describes it.
 fn unsynced_bytes_before_last_record(dir: &Path) -> usize {
     let bytes = fs::read(dir.join("0000000000000000-0000000000000001.wal")).unwrap();
     let number_at = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().unwrap()) as usize;
