@@ -1,4 +1,5 @@
-//! All flags of etcd 3.5 to 3.7 and their support. `--help` and docs/configuration.md are generated from this table.
+//! All flags of etcd 3.5 to 3.7 and their support. `--help` and docs/reference/store-flags.md are generated
+//! from this table.
 //!
 //! Invariant: an unsupported flag that concerns security or replication is rejected, never ignored.
 //! The file is long because it is a table.

@@ -10,7 +10,7 @@ pub(super) fn text(program: &str) -> String {
          Start a member with a YAML or JSON configuration file.\n\n  {program} --version\n    Show the version.\n\n\
          Every flag can be given with one or two dashes, or as an environment variable: --data-dir is ETCD_DATA_DIR.\n\
          Flags of etcd that are not listed are accepted without effect, or rejected with the reason;\n\
-         see docs/configuration.md for all flags.\n"
+         see docs/reference/store-flags.md for all flags.\n"
     );
     for section in SECTIONS {
         let shown: Vec<_> = section.flags.iter().filter_map(|flag| shown(flag).map(|what| (flag, what))).collect();

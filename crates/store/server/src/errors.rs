@@ -191,7 +191,10 @@ pub enum Fatal {
          an empty --data-dir and --initial-cluster-state=existing, and run etcdctl member promote with the new ID"
     )]
     LogWentBack,
-    /// The leader lacks entries that this member has committed.
+    /// The leader lacks entries that this member has committed. `utl rescue --uncommitted` can still read them.
+    ///
+    /// Nothing detects this if the leader has written so much that it sends a snapshot: this member then loses the
+    /// entries. If this member wins the next election, the others lose what they have written in the meantime.
     #[error(
         "this member has acknowledged writes that are missing on the leader: another member has started on an old copy \
          of its data directory. Nothing was changed. Keep this member's data directory: it may be the only copy of \

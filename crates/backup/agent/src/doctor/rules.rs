@@ -1,6 +1,7 @@
 //! Derives findings from observations: what is wrong, and the command to run.
 //!
 //! Pure: the same observations give the same findings. Thresholds follow etcd's documentation where it has them.
+//! etcd's histograms are coarse, so the effective limits are 8 ms for fsyncs, 16 ms for commits and 51 ms for peers.
 
 mod commands;
 mod migration;

@@ -1,4 +1,7 @@
 //! Adopts the data that an etcd has left in the data directory, if `--adopt-data` asks for it.
+//!
+//! A member that adopts a copy of its volume from before the first adoption counts as another founding. It is not
+//! rebuilt, and serves the old data to serializable reads, until the operator replaces it.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;

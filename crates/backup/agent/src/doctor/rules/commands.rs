@@ -67,7 +67,7 @@ impl<'a> Commands<'a> {
         let urls = urls.map_or("URL".into(), |listed| shell_word(listed.peer_urls.join(",")));
         format!(
             "remove it: {}, move its data directory aside, add it as a learner: {}, and start and promote it \
-             (docs/guides/replace-a-member.md)",
+             (docs/clusters.md#replace-a-member)",
             self.ctl(&format!("member remove {id:x}"), Some(id)),
             self.ctl(&format!("member add {name} --learner --peer-urls={urls}"), Some(id))
         )

@@ -89,6 +89,7 @@ fn has_failed(seen: &Observations, voter: &Listed) -> bool {
 }
 
 /// The least number of voters that the best connected member cannot reach. It includes members that were not checked.
+/// A connected learner counts as a peer, so it can hide a failed voter unless all members are checked.
 fn disconnected_voters(seen: &Observations) -> usize {
     let peers = seen.members.iter().filter_map(|member| member.metrics.as_ref().ok()?.get("etcd_network_active_peers"));
     let Some(connected) = peers.reduce(f64::max) else { return 0 };

@@ -116,7 +116,7 @@ fn rejected(why: Rejection, hello: &wire::Hello) -> Status {
         Status::failed_precondition(format!(
             "member {witness:x} has recorded a different data directory for member {lost:x}, so {lost:x} may have lost \
              votes and acknowledged writes. If the disk of {lost:x} is only unmounted, mount it. Never use an earlier \
-             copy of the data directory. Otherwise replace the member (docs/guides/replace-a-member.md): etcdctl \
+             copy of the data directory. Otherwise replace the member (docs/clusters.md#replace-a-member): etcdctl \
              member remove {lost:x}, then etcdctl member add --learner, start it with an empty --data-dir and \
              --initial-cluster-state=existing, and run etcdctl member promote with the new ID"
         ))
@@ -129,8 +129,8 @@ fn rejected(why: Rejection, hello: &wire::Hello) -> Status {
         Rejection::Mismatch(Mismatch::PeerDataLost) => lost_data(from, to),
         Rejection::Mismatch(Mismatch::OtherData) => Status::failed_precondition(format!(
             "members {from:x} and {to:x} begin with different data. If a majority already serves your data, replace \
-             the other member (docs/guides/replace-a-member.md). Otherwise restore the same snapshot for every member, \
-             or none"
+             the other member (docs/clusters.md#replace-a-member). Otherwise restore the same snapshot for every \
+             member, or none"
         )),
         Rejection::Mismatch(Mismatch::OtherFounding) => Status::failed_precondition(format!(
             "members {from:x} and {to:x} belong to two foundings of this cluster: the cluster was created twice. One \

@@ -83,7 +83,7 @@ pub(crate) fn removal_message() -> String {
     format!(
         "{REMOVED}. Its data was not changed, but cannot be used again. To add this machine again, run `etcdctl \
          member add --learner`, start it with an empty --data-dir and --initial-cluster-state=existing, and promote it \
-         (docs/guides/replace-a-member.md)"
+         (docs/clusters.md#replace-a-member)"
     )
 }
 

@@ -59,7 +59,7 @@ pub(crate) fn lost_data_message(id: MemberId, name: &str, peer_urls: &str, dir: 
          The member has not started, because its vote could lose acknowledged writes. Never use an earlier copy of \
          the data directory. (1) If the disk is only unmounted or --data-dir is wrong, correct that and start again. \
          (2) If the data is lost and a majority of the members works, replace the member \
-         (docs/guides/replace-a-member.md): etcdctl member remove {id:x}, then etcdctl member add {name} --learner \
+         (docs/clusters.md#replace-a-member): etcdctl member remove {id:x}, then etcdctl member add {name} --learner \
          --peer-urls={peer_urls}, start the member with an empty --data-dir and --initial-cluster-state=existing, and \
          run etcdctl member promote with the new ID. (3) If the majority is lost, see docs/clusters.md, \"Without a \
          majority\" (--force-new-cluster). (4) If you are restoring the whole cluster from a snapshot, stop all old \
@@ -114,14 +114,14 @@ fn describe(obstacle: &Obstacle) -> String {
         Obstacle::OtherCluster(member, cluster) => format!(
             "member {:x} to leave cluster {:x} (cluster ID mismatch): this member does not start while a listed \
              peer belongs to another cluster. If that cluster has your data, leave it running and stop THIS member; \
-             after the loss of a disk, see docs/guides/replace-a-member.md. If you have restored this member from a \
+             after the loss of a disk, see docs/clusters.md#replace-a-member. If you have restored this member from a \
              snapshot to replace that cluster, stop the old members. Otherwise correct --initial-cluster and \
              --initial-cluster-token",
             member.0, cluster.0
         ),
         Obstacle::OtherData(member) => format!(
             "member {:x} and this member to have the same data: they begin with different data. If the other members \
-             already serve your data, leave them running, and replace THIS member (docs/guides/replace-a-member.md). \
+             already serve your data, leave them running, and replace THIS member (docs/clusters.md#replace-a-member). \
              Otherwise restore the same snapshot for every member, or none",
             member.0
         ),

@@ -127,7 +127,7 @@ pub(crate) fn joined_as(
             "member {:x} ({name}) has already run in this cluster, but its data is missing. Starting it without its \
              data could lose acknowledged writes. If the disk is only unmounted or --data-dir is wrong, correct that \
              and start again. Never use an earlier copy of the data directory. If the data is lost, replace the member \
-             (docs/guides/replace-a-member.md): etcdctl member remove {:x}, then etcdctl member add {name} --learner \
+             (docs/clusters.md#replace-a-member): etcdctl member remove {:x}, then etcdctl member add {name} --learner \
              --peer-urls={}, start the member again, and run etcdctl member promote with the new ID",
             own.id.0,
             own.id.0,

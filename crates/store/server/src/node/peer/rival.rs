@@ -252,7 +252,8 @@ fn log_block(shared: &MemberState, block: &Block) {
             "this store was created empty, at the address of a member of a store with data. It never serves again, since \
              Milvus deletes its objects on an empty store",
             "stop this member, and move its data directory away. Then add it to the other store \
-             (docs/guides/replace-a-member.md). If you do want an empty store, stop the other store before the next start",
+             (docs/clusters.md#replace-a-member). If you do want an empty store, stop the other store before the \
+             next start",
         ),
     };
     log_error!(
