@@ -28,7 +28,8 @@ pub enum ReleaseFault {
     SkipsFirstFlush,
     /// The release's topics are in `public/default`, whatever `pulsar.tenant` and `pulsar.namespace` say.
     IgnoresPulsarNamespace,
-    /// A loaded segment ignores deletes that are older than one that it has.
+    /// A loaded segment ignores deletes that are older than one that it has. Milvus compacts the deletes of upserts
+    /// and other deletes at different times, and a load between the two compactions meets this fault.
     IgnoresOlderDeletes,
     /// At its start, it merges readers of one topic that have passed on nothing yet, and skips what lies between them.
     MergesNewReaders,

@@ -5,6 +5,9 @@
 //! ```
 //! Each step only adds, so a killed command locks no key out. Rings are encrypted only for the keys of the request, and
 //! a backup only for those of its configuration: never for a key that was read from the bucket.
+//!
+//! A backup that is paused for more than a minute counts as stopped. When it resumes after a removal, it can still
+//! upload files for the removed key, until its next record is refused.
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;

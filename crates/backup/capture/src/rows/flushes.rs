@@ -1,4 +1,14 @@
 //! Compares Milvus's flushes with the inserts that the follower has read.
+//!
+//! When it replays its queue on a busy machine, Milvus can store rows wrongly. No known change of its metadata prevents
+//! that.
+//!
+//! - 2.3.5: a data node that lists its channels just after their assignment starts each of them twice. If it flushes
+//!   between the starts, as it does for rows older than ten minutes, it stores the rows twice.
+//! - 2.6.0 to 2.6.13: a streaming node abandons a flush, but advances its checkpoint. By Milvus's source, another flush
+//!   makes up for that, unless the skipped flush was the last of its segment, as it is after a restore.
+//!
+//! A skipped flush of inserts that the follower has not read shows only in Milvus's log: `skip sync and start to drop`.
 
 use eyrie_archive::wording::plural;
 use eyrie_catalog::record::{Collection, SegmentFault, SegmentFaultKind, UnseenRows};

@@ -90,6 +90,8 @@ fn set_back(sign: &str) -> Error {
     )
 }
 
+/// Misses a rollback if the origin has expired the copied record and change log, and has since reached a higher
+/// revision.
 fn find_setback(origin: &Catalog, replica: &Catalog, position: Position) -> Option<String> {
     if origin.head.seq < position.head.seq {
         return Some(format!("it ends with record {}, but record {} was copied", origin.head.seq, position.head.seq));

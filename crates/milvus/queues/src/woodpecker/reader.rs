@@ -2,6 +2,8 @@
 //!
 //! A read continues at the cursor of the one before. It then checks that the log still has the cursor's message: Milvus
 //! also writes on in a log that was emptied or replaced, and a remembered message must not hide that loss.
+//!
+//! After a deletion of the log, the row log counts as complete only up to a time before it, at most 90 seconds earlier.
 
 use std::collections::HashMap;
 

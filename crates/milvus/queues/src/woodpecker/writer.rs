@@ -1,6 +1,8 @@
 //! Writes logs as a crashed Milvus leaves them: completed segments, and an active last one. Nothing is overwritten.
 //!
 //! Milvus looks for such segments on the servers of a Woodpecker service. So a log for that has only sealed ones.
+//! The old logs stay, in the bucket and on the servers. After three days, Milvus asks the servers to delete the rebuilt
+//! segments. If the servers have new addresses, or the queue had another type, Milvus logs a failure at each attempt.
 
 use std::collections::BTreeMap;
 
