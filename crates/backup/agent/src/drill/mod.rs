@@ -73,7 +73,7 @@ pub struct DrillRequest {
     pub read_data: bool,
     /// Where to restore objects for a command that needs them; `None` checks them in the archive.
     pub objects_to: Option<ObjectsTarget>,
-    /// The user's check, passed to `sh -c`. `docs/restore.md` lists its environment variables.
+    /// The user's check, passed to `sh -c`. `drill --help` lists its environment variables.
     pub command: Option<String>,
     /// Starts a Milvus on the point in time, without a copy of its objects. Excludes `objects_to`.
     pub milvus: Option<MilvusCommand>,

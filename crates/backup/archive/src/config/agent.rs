@@ -48,7 +48,7 @@ pub struct AgentSection {
     /// The private key for drills and for healing: `!file /path` or `!env NAME`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drill_identity: Option<SecretSource>,
-    /// Command to run against the restored store, passed to `sh -c`. `docs/restore.md` lists its environment variables.
+    /// Command to run against the restored store, passed to `sh -c`. `drill --help` lists its environment variables.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drill_command: Option<String>,
     /// Directory for drills, with space for three times the metadata. Default: the directory for temporary files.

@@ -1,4 +1,6 @@
 //! Copies an opened bucket into a new one while it is served, and then keeps the two equal.
+//!
+//! Only names and contents are copied: the new bucket does not get the user metadata of objects.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -28,7 +28,8 @@ pub struct CollectionRows {
     pub deletes: u64,
     /// Whether Milvus reads further writes from a queue that stays as it is.
     pub has_uncounted_writes: bool,
-    /// The least and the greatest number of rows that it can have.
+    /// The least and the greatest number of rows that it can have. A delete may name a key without a row; the least
+    /// number assumes that no deleted key had several rows.
     #[serde(skip)]
     pub count: RangeInclusive<u64>,
 }
