@@ -58,6 +58,7 @@ impl SystemBuckets {
         meta.retain(|(key, _)| ![META_COMPACT_SCHEDULED, META_COMPACT_FINISHED, META_RAISED].contains(&&**key));
         if final_revision > 1 {
             let mark = Bytes::copy_from_slice(&revision_bytes(Position { main: final_revision, sub: 0 }));
+            // The compaction is also marked as finished, which every etcd 3.5 understands.
             let marks = [META_COMPACT_FINISHED, META_COMPACT_SCHEDULED];
             meta.extend(marks.map(|name| (Bytes::from_static(name), mark.clone())));
             meta.sort();

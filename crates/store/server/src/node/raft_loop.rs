@@ -292,6 +292,7 @@ impl RaftLoop {
         self.shared.progress.update_votes(own, &membership);
         match (membership.voters == [own], self.wal.has_thread()) {
             (false, false) => self.wal.start_thread(),
+            // Only without a pending write: Raft forbids pending entries when a member elects itself.
             (true, true) if !self.driver.is_writing() => {
                 let status = self.wal.stop_thread()?;
                 status.into_iter().for_each(|status| self.driver.log_status(status, self.shared.clock.now()));
