@@ -1,4 +1,4 @@
-# Settings of the agent in compose.yaml. All settings: docs/backup.md and docs/agent.md. This file contains no secrets.
+# Settings of the agent in compose.yaml. All settings: docs/reference/settings.md. This file contains no secrets.
 source:
   endpoints: [http://etcd:2379]
 milvus:

@@ -1,4 +1,4 @@
-# /etc/eyrie/eyrie.yaml, for eyrie-agent.service. All settings: docs/backup.md, docs/agent.md and docs/console.md.
+# /etc/eyrie/eyrie.yaml, for eyrie-agent.service. All settings: docs/reference/settings.md.
 # The variables for `!env` go to /etc/eyrie/agent.env.
 source:
   endpoints: [http://127.0.0.1:2379]

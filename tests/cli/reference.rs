@@ -6,6 +6,7 @@
 mod alarms;
 mod commands;
 mod metrics;
+mod milvus_settings;
 mod settings;
 
 use std::path::PathBuf;

@@ -20,7 +20,7 @@ const VERDICTS: [(Completeness, &str); 5] = [
     (Completeness::Lost, "lost"),
 ];
 
-/// One field per metric, documented in `docs/agent.md`.
+/// One field per metric, listed in `docs/reference/metrics.md`.
 #[derive(Debug)]
 pub(crate) struct Metrics {
     registry: Registry,

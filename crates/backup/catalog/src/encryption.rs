@@ -2,6 +2,7 @@
 //!
 //! A file is encrypted once, for the recipients of its time. After a change of recipients, a point in time needs the
 //! earlier keys for as long as it uses earlier objects, or a key that has them through a [ring](crate::keys).
+//! A change is not known if an earlier release has recorded it before that release's last checkpoint of the catalog.
 
 use std::fmt;
 

@@ -38,6 +38,7 @@ pub(super) struct AgeFlags {
     max_age: Option<Period>,
     /// Also fail if a restore may lose inserts or deletes that are older than this period. On an idle Milvus,
     /// confirming that they are safe takes 80s
+    // A useful limit is above 110 s without a row log, and above 40 s with one. A stopped Milvus exceeds any limit.
     #[arg(long, value_name = "PERIOD")]
     max_row_age: Option<Period>,
 }

@@ -259,7 +259,9 @@ fn compare_installed(request: &InitRequest, draft: &Draft<'_>, is_same_archive: 
     let mut warnings = Vec::new();
     if !milvus.settings.not_understood.is_empty() {
         let names = printable(milvus.settings.not_understood.join(", "));
-        warnings.push(format!("Milvus sets {names}, which Eyrie does not take into account (docs/milvus-settings.md)"));
+        warnings.push(format!(
+            "Milvus sets {names}, which Eyrie does not take into account (docs/reference/milvus-settings.md)"
+        ));
     }
     if installed.config.is_empty() || request.replaces {
         return Ok(warnings);
@@ -336,7 +338,7 @@ fn compare_running(milvus: &Milvus, findings: &Findings) -> Result<()> {
         format!("Milvus runs with {} as its `{}`, but its settings say {}", first.own, first.key, first.other),
         "if you have changed the settings, restart Milvus first. If Milvus gets the value from a place that Eyrie \
          cannot read, or if you passed another value with --set, pass the correct value with --set \
-         (docs/milvus-settings.md)",
+         (docs/reference/milvus-settings.md)",
     ))
 }
 

@@ -68,8 +68,10 @@ fn every_metric_of_an_alert_is_shown() {
 #[test]
 fn the_page_tells_every_metric_and_no_other() {
     let shown: BTreeSet<String> = shown().into_iter().filter(|series| !series.contains('{')).collect();
-    let page = text("docs/agent.md");
-    let told: BTreeSet<String> = spoken_of(&page).into_iter().map(|(name, _)| name).collect();
+    let page = text("docs/reference/metrics.md");
+    // The metrics of replicas have no samples without a replica.
+    let names = spoken_of(&page).into_iter().map(|(name, _)| name);
+    let told: BTreeSet<String> = names.filter(|name| !name.starts_with("eyrie_backup_replica_")).collect();
     assert_eq!(told, shown);
 }
 

@@ -1,6 +1,6 @@
 //! `eyrie.yaml`: source, archive, encryption and schedules.
 //!
-//! Parsed once and validated at start. A test reads the complete example in `docs/backup.md`.
+//! Parsed once and validated at start. `example.yaml` beside this file shows the usual keys.
 
 mod agent;
 mod milvus;
@@ -316,12 +316,14 @@ mod tests {
     fn the_example_in_the_documentation_is_read() {
         let page = include_str!("../../../../../docs/backup.md");
         let example = page.split("```yaml\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
-        let config = Config::parse(example).unwrap();
-        assert_eq!(config.source.endpoints.len(), 3);
-        assert_eq!(config.tail, TailSection::default());
-        assert!(config.milvus.is_some() && config.source.password.is_some());
-        let again = Config::parse(&yaml_serde::to_string(&config).unwrap()).unwrap();
-        assert_eq!(again, config);
+        for example in [example, include_str!("example.yaml")] {
+            let config = Config::parse(example).unwrap();
+            assert_eq!(config.source.endpoints.len(), 3);
+            assert_eq!(config.tail, TailSection::default());
+            assert!(config.milvus.is_some() && config.source.password.is_some());
+            let again = Config::parse(&yaml_serde::to_string(&config).unwrap()).unwrap();
+            assert_eq!(again, config);
+        }
     }
 
     #[test]

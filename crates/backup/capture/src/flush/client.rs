@@ -1,4 +1,4 @@
-//! Executes flushes and inspections on a shared connection to Milvus.
+//! Executes flushes and inspections on a shared connection to Milvus. Flushes over TLS are untested.
 
 use std::sync::Arc;
 use std::time::Instant;

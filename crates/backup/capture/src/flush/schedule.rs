@@ -10,6 +10,9 @@
 //!
 //! Such writes are younger than the checkpoint, than the last flush, and than the last time without a sign. The flush
 //! is due when all three have reached the limit. An overdue checkpoint is proof enough by itself.
+//!
+//! A count does not show which client has flushed, or why rows are gone. So one more flush may follow the last delete,
+//! and rows that expire by a TTL count as deleted. Such a flush seals no segment.
 
 #[cfg(test)]
 pub(super) mod tests;

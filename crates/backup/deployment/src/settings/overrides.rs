@@ -24,7 +24,8 @@ impl Overrides {
                 // without `=`, the rest may be a value
                 let name = eyrie_text::printable(name.split([':', ' ']).next().unwrap_or_default());
                 return Err(Error::unsupported(format!("--set {name}: Eyrie does not use this setting")).advise(
-                    "write NAME=VALUE with a Milvus setting, such as minio.rootPath=files (docs/milvus-settings.md)",
+                    "write NAME=VALUE with a Milvus setting, such as minio.rootPath=files \
+                     (docs/reference/milvus-settings.md)",
                 ));
             };
             Ok(((*known).to_owned(), value.map(str::to_owned)))

@@ -1,4 +1,7 @@
 //! The settings with which a Milvus has started, as it reports them since release 2.5.
+//!
+//! Since 2.5.27 and 2.6.10, a Milvus with authorization reports them only after authentication. That port is not
+//! encrypted, so Eyrie sends no password there, and relies on Milvus's files.
 
 use std::collections::BTreeMap;
 
