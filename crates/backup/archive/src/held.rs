@@ -71,6 +71,7 @@ impl Archive {
         self.ensure_pin_checked().await;
         let mut point = catalog.resolve(request)?;
         if let (EndBound::Time { at_ms, first, .. }, Some(last)) = (point.stop, point.tail.last()) {
+            // This segment is read without a hold, because the point to hold is not known yet.
             let (segment, _) = key_space::change_log_segment(&self.bucket, last, &self.identities).await?;
             let at = PointInTime::Revision(newest_at(&segment, at_ms, first));
             let exact = catalog.resolve(RestoreRequest { at, timeline: Some(point.timeline), ..request })?;

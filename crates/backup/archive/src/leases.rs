@@ -164,6 +164,7 @@ impl Archive {
     }
 
     /// Ends all holds, also those of its clones. What is read afterwards is held again.
+    /// It does not wait for reads that are under way.
     #[boxed]
     pub async fn release_holds(&self) {
         let lease = {

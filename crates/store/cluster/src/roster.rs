@@ -8,7 +8,7 @@
 //! differ, these are two foundings. So founders need not agree on anything before Raft runs.
 //!
 //! A member that ran with a release without marks cannot name its founders. Members that have founded with marks accept it
-//! only if their own log shows that it ran with them.
+//! only if their own log shows that it ran with them. While it still runs that release, nothing is compared.
 
 use std::collections::BTreeMap;
 

@@ -99,8 +99,8 @@ impl Catalog {
         damage
     }
 
-    /// Checks the first record. It is kept forever so that an archive is never created twice, but reads that start at a
-    /// checkpoint skip it.
+    /// Checks the first record. It is kept forever, so that a stale listing cannot let a second archive start on top of
+    /// this one. Reads that start at a checkpoint skip it.
     fn check_first(&self, records: &BTreeMap<Seq, &[u8]>) -> Option<Damage> {
         let seq = Seq::FIRST;
         match records.get(&seq).map(|bytes| codec::decode_record(bytes)) {

@@ -128,6 +128,8 @@ impl MirrorPlan {
 ///
 /// Equal `ETag`s of the same kind mean equal content. Otherwise an object is unchanged if the lengths are equal and the
 /// target was written after the last change of the source. In doubt, it is copied.
+///
+/// If the clocks differ, or others write to the target, this can miss a change. Only `--checksum` finds it then.
 pub fn differs(source: &Stat, target: Option<&Stat>) -> Option<SkipReason> {
     let Some(target) = target else { return Some(SkipReason::Missing) };
     if source.len != target.len {

@@ -5,7 +5,7 @@ use eyrie_milvus_formats::logical::manifest::Object;
 use eyrie_object_storage::bucket::Hash;
 use sha2::Digest;
 
-/// The hash algorithm of new manifests.
+/// The hash algorithm of new manifests. Without support by the CPU, SHA-256 takes longer than the copy.
 pub(crate) const HASH: Hash = Hash::Blake3;
 
 /// The hash that a manifest records for an object, with its algorithm.

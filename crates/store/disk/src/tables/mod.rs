@@ -1,7 +1,7 @@
 //! The tables: durable storage of the key history and of the small buckets (all of etcd's buckets except `key`).
 //!
 //! ```text
-//! stage -> buffer in memory (readable at once) -> commit every 100 ms: data and log position together -> redb file
+//! stage -> buffer in memory (readable at once) -> commit within a second: data and log position together -> redb file
 //! ```
 //! Changes that are staged but not committed are recovered from the WAL. redb is used only in this module.
 

@@ -6,6 +6,9 @@
 //! the client. So this wrapper reports vectored writes as unsupported until the first write, and as supported after it:
 //! responses up to 1,024 bytes are copied, which costs less than a system call, and larger ones still take a single
 //! write.
+//!
+//! Never reporting vectored writes would split large responses into two writes. A separate buffer could not know which
+//! flush matters.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;

@@ -9,6 +9,7 @@
 //!
 //! Only a release that [may use other folders](References::may_use_other_folders) is searched. A change to such a
 //! release causes a search, too, since it may have moved files that are archived.
+//! `doctor`, `heal` and `restore --metadata-only` do not search: they check only the expected place.
 
 use eyrie_catalog::Revision;
 use eyrie_milvus_formats::References;

@@ -155,7 +155,7 @@ impl KeyScan {
     }
 
     /// Groups the copies of each row (same key and timestamp) in order of segment and position, with whether it is
-    /// live.
+    /// live. So rows with one key from one request count as one row, as in Milvus's queries.
     fn groups(&mut self) -> impl Iterator<Item = (bool, &[Row])> {
         if !self.sorted {
             self.align_times_of_copies();

@@ -243,6 +243,7 @@ impl Transform {
             Key::Session(_) => Some(ChangeReason::Session),
             Key::Release if self.options.downgrade => Some(ChangeReason::NewerRelease),
             Key::Config(_) if queue::is_queue_type(key) => None,
+            // These keys override Milvus's files and variables, and would connect it to the source.
             Key::Config(name) if self.options.beside_source && is_connection(name) => Some(ChangeReason::Connection),
             _ if self.snapshot_jobs.removes(key) => Some(ChangeReason::SnapshotWork),
             Key::SnapshotWork(..) if self.options.downgrade => Some(ChangeReason::SnapshotUnknown),
