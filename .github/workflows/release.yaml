@@ -1,6 +1,7 @@
 name: release
 
 # Publishes the packages, the image and the chart of a tag.
+# Only a linter checks this workflow; it has never run.
 on:
   push:
     tags: ['v*']

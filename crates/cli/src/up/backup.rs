@@ -85,6 +85,7 @@ impl Settings {
             new["milvus"]["root-path"] = root.as_str().into();
         }
 
+        // If a flag changes the file, the user's settings are kept, but the comments are lost.
         let text = format!("{HEADER}{}", yaml_serde::to_string(&new)?);
         let mut config = crate::config::parse(&text)?;
         let address = config.console.address().ip();

@@ -36,6 +36,8 @@ pub enum ReleaseFault {
     /// With local storage, it keeps some files [in a subfolder](crate::local_storage).
     NestsLocalFiles,
     /// With local storage, it looks for text indexes and JSON statistics below `minio.rootPath`, and fails the load.
+    /// Setting that path to the value of `localStorage.path` avoided the fault in a development build, but also moves
+    /// the folder of a local Woodpecker.
     MissesLocalStatistics,
     /// The release's Woodpecker reads only files of version 5, and only keys at the top level.
     HasEarlyWoodpecker,

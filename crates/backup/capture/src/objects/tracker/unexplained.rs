@@ -2,6 +2,9 @@
 //!
 //! They are found by a listing. Milvus writes an object before the key that names it, so a listing that begins after a
 //! revision has everything that the revision needs. The revision waits for that listing, and for its copies.
+//!
+//! An object that Milvus deletes before any listing has found it is lost unnoticed. So an outage of the backup must be
+//! shorter than Milvus's `dataCoord.gc.dropTolerance`. Other programs' objects are archived too.
 
 use eyrie_catalog::Revision;
 use eyrie_milvus_formats::{LossImpact, ObjectClass, ObjectName, ObjectRef, References};
