@@ -338,7 +338,7 @@ fn compare_running(milvus: &Milvus, findings: &Findings) -> Result<()> {
         format!("Milvus runs with {} as its `{}`, but its settings say {}", first.own, first.key, first.other),
         "if you have changed the settings, restart Milvus first. If Milvus gets the value from a place that Eyrie \
          cannot read, or if you passed another value with --set, pass the correct value with --set \
-         (docs/reference/milvus-settings.md)",
+         (docs/backup.md)",
     ))
 }
 
