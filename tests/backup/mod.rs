@@ -23,6 +23,7 @@ mod restore;
 mod rows;
 mod runbooks;
 mod safe_restore;
+mod status;
 mod take;
 mod take_shards;
 mod time_travel;

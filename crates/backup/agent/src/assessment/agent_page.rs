@@ -23,14 +23,14 @@ struct ShownAlarm {
     sentence: String,
 }
 
-/// The findings that only the agent can make, and its alarms about its own work. Both are empty if the agent of this
+/// The findings that only the agent can make, and its alarms about its own work. `None` if the agent of this
 /// configuration does not respond.
-pub(super) async fn read_alarms(config: &Config) -> (Vec<Finding>, Vec<String>) {
+pub(super) async fn read_alarms(config: &Config) -> Option<(Vec<Finding>, Vec<String>)> {
     let mut findings = Vec::new();
     let mut warnings = Vec::new();
-    let page = read_page(config).await.filter(|page| page.backup_id == identify_backup(config));
+    let page = read_page(config).await.filter(|page| page.backup_id == identify_backup(config))?;
 
-    for alarm in page.into_iter().flat_map(|page| page.alarms) {
+    for alarm in page.alarms {
         let sentence = alarm.sentence.trim_end_matches('.').to_owned();
         match serde_json::from_value(alarm.state) {
             Ok(AlarmKind::BucketDamaged) => findings.push(Finding::BucketDamaged(sentence)),
@@ -39,7 +39,7 @@ pub(super) async fn read_alarms(config: &Config) -> (Vec<Finding>, Vec<String>) 
             _ => warnings.push(sentence),
         }
     }
-    (findings, warnings)
+    Some((findings, warnings))
 }
 
 async fn read_page(config: &Config) -> Option<Page> {

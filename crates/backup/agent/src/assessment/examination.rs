@@ -7,7 +7,7 @@ use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_catalog::assessment::{Evidence, Finding, StoreFault};
 use eyrie_catalog::{Catalog, Reading, UnixMillis};
 
-use super::{AgentState, ReplicaCopy, agent_page, find_store_fault, replicas};
+use super::{AgentState, ReplicaCopy, ShownWarning, agent_page, find_store_fault, replicas};
 use crate::Followed;
 
 /// What a command has read so far. Each further method adds evidence.
@@ -18,8 +18,8 @@ pub struct Examination {
     pub evidence: Evidence,
     /// The replicas, once they were read.
     pub replicas: Vec<ReplicaCopy>,
-    /// The agent's alarms that answer none of the questions, once it was asked.
-    pub agent_warnings: Vec<String>,
+    /// The agent's alarms that answer none of the questions, or that its alarms could not be read.
+    pub agent_warnings: Vec<ShownWarning>,
 }
 
 impl Examination {
@@ -86,9 +86,16 @@ impl Examination {
     /// Adds what only the agent at `agent.listen` knows, such as damage in Milvus's bucket.
     #[boxed]
     pub async fn add_agent(&mut self, config: &Config) {
-        let (findings, warnings) = agent_page::read_alarms(config).await;
-        self.evidence.findings.extend(findings);
-        self.agent_warnings = warnings;
+        match agent_page::read_alarms(config).await {
+            Some((findings, warnings)) => {
+                self.evidence.findings.extend(findings);
+                self.agent_warnings = warnings.into_iter().map(ShownWarning::of_agent_alarm).collect();
+            }
+            None if self.agent_state() == AgentState::Running && config.milvus.is_some() => {
+                self.agent_warnings = vec![ShownWarning::of_silent_agent(config)];
+            }
+            None => {}
+        }
     }
 
     /// Whether a backup writes the archive.

@@ -46,8 +46,8 @@ pub struct Situation<'a> {
     pub replicas: Vec<ReplicaCopy>,
     /// Whether a backup runs.
     pub agent: AgentState,
-    /// The agent's alarms that answer none of the questions.
-    pub agent_warnings: Vec<String>,
+    /// The agent's alarms that answer none of the questions, or that its alarms could not be read.
+    pub agent_warnings: Vec<ShownWarning>,
     /// What the schemas of the collections show about a later restore.
     pub obstacles: Vec<ShownWarning>,
     /// What all copies share with Milvus.
@@ -169,6 +169,22 @@ impl ShownFinding {
 }
 
 impl ShownWarning {
+    /// An alarm about the agent's own work.
+    pub(super) fn of_agent_alarm(sentence: String) -> Self {
+        Self { sentence, next: "read the agent's log".into() }
+    }
+
+    /// The warning that the answers do not include what only the agent knows.
+    pub(super) fn of_silent_agent(config: &Config) -> Self {
+        let sentence = format!(
+            "the agent of this backup does not respond at {} (`agent.listen`), so the answers leave out lost files in \
+             Milvus's bucket, problems of etcd, and failed jobs",
+            config.agent.listen
+        );
+        let heal = quote(command!("heal --dry-run"));
+        Self { sentence, next: format!("run this command on the agent's machine, or check the bucket with {heal}") }
+    }
+
     /// The warning about copies that would all be lost with Milvus, unless the user has accepted that.
     pub fn of_shared_place(place: Option<SharedPlace>, catalog: &Catalog) -> Option<Self> {
         let place = place?;
@@ -274,9 +290,7 @@ impl Situation<'_> {
 
     fn list_warnings(&self) -> Vec<ShownWarning> {
         let place = self.catalog.and_then(|catalog| ShownWarning::of_shared_place(self.shared_place, catalog));
-        let of_agent =
-            |sentence: &String| ShownWarning { sentence: sentence.clone(), next: "read the agent's log".into() };
-        self.agent_warnings.iter().map(of_agent).chain(self.obstacles.clone()).chain(place).collect()
+        self.agent_warnings.iter().chain(&self.obstacles).cloned().chain(place).collect()
     }
 
     fn describe_loss(&self, summary: &Summary) -> String {
