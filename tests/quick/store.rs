@@ -35,6 +35,18 @@ fn a_snapshot_restores_keys_and_their_history() -> Result<()> {
 }
 
 #[test]
+fn a_starting_member_logs_the_term_of_its_last_entry() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let mut store = Setup::new(&Program::under_test()?, dir.path())?.start()?;
+    ctl(&store, "put a 1")?;
+    let term = store.caller()?.status()?.raft_term;
+
+    store.kill9()?;
+    store.restart()?;
+    store.wait_for_log(&format!("\"log-last-term\":{term},"), TIMEOUT)
+}
+
+#[test]
 fn three_members_lose_no_write_when_each_is_killed_in_turn() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let mut cluster = Cluster::start(&Program::under_test()?, dir.path(), 3, &[])?;

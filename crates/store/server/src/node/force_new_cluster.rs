@@ -91,9 +91,9 @@ fn refuse_while_others_answer(identity: Identity, dialer: &Dialer, others: &[Mem
     Err(Fatal::Other(format!(
         "--force-new-cluster rejected: other members of this cluster are running: {}. The cluster would split in two, \
          and the writes of one part would be lost. If they are a majority, start this member without the flag. If not, \
-         stop them all first, and use the flag on the member that logs the highest log-last-index when it starts. If \
-         the logs say \"two foundings\" (the cluster was created twice), compare only members of the side that has \
-         your data",
+         stop them all first, and use the flag on the member that logs the highest log-last-term when it starts, and \
+         among those the highest log-last-index. If the logs say \"two foundings\" (the cluster was created twice), \
+         compare only members of the side that has your data",
         alive.into_iter().collect::<Vec<_>>().join(", ")
     )))
 }

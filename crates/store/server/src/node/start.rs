@@ -123,8 +123,9 @@ fn open_and_run(config: &Config, dialer: &Dialer, begun: Instant) -> Result<Star
 
     bootstrap::warn_of_a_short_list(config, &members);
     let seed = random_number();
+    let last_term = recovered.entries.last().map_or(recovered.start.term, |entry| entry.term);
     let node = open_node(config, identity, seed, &state, recovered)?;
-    log_opened(&state, node.last_index() - state.applied().0.0, begun);
+    log_opened(&state, last_term, node.last_index() - state.applied().0.0, begun);
     let peers = Peers::new(identity, seed, dialer.clone(), roster, config.etcd_release);
     let shared = Arc::new(member_state(config, &dir, state, peers, metrics)?);
     shared.progress.update_votes(identity.member.0, &node.membership());
@@ -268,7 +269,8 @@ fn measured_table_options(config: &Config, metrics: &Arc<Metrics>) -> Options {
     Options { on_commit, ..table_options(config) }
 }
 
-fn log_opened(state: &DurableState, to_apply: u64, begun: Instant) {
+/// Without a majority, an operator compares the logs of members as an election would: by term, then by index.
+fn log_opened(state: &DurableState, last_term: u64, to_apply: u64, begun: Instant) {
     let (applied, _) = state.applied();
     let keys = state.key_count();
     let revision = state.revision().0;
@@ -279,6 +281,7 @@ fn log_opened(state: &DurableState, to_apply: u64, begun: Instant) {
         "revision" = &revision,
         "applied-index" = &applied.0,
         "log-entries-to-apply" = &to_apply,
+        "log-last-term" = &last_term,
         "log-last-index" = &(applied.0 + to_apply),
         "took" = &took
     );
