@@ -1,4 +1,4 @@
-//! `check`: whether the newest point in time can be restored, and Milvus is well, as an exit code for monitoring.
+//! `check`: whether the newest point in time can be restored, and Milvus has lost no data, as an exit code for monitoring.
 
 use eyrie_agent::assessment::{Advisor, Examination, SharedPlace, ShownWarning, describe, limits_with_age};
 use eyrie_archive::Archive;

@@ -138,7 +138,7 @@ enum Command {
     Tail(take::Writing),
     /// List what can be restored, and what cannot and why
     List(list::List),
-    /// Check that the newest point in time can be restored and is recent, and that Milvus is well; for monitoring
+    /// Check that the newest point in time can be restored and is recent, and that Milvus has lost no data; for monitoring
     Check(check::Check),
     /// Accept a loss in Milvus, a drill that was wrong, or a standing risk, and clear its alarm
     Acknowledge(acknowledge::Acknowledge),

@@ -387,8 +387,8 @@ impl Findings<'_> {
             && let Some(reason) = &member.write_trouble
         {
             let then = "Check the free space (df -h) and the log of this member, then of the other members. If the \
-                        store has filled its disk: delete keys, compact and defragment (docs/clusters.md, \"A full \
-                        disk\")";
+                        store has filled its disk: compact and defragment, but never delete keys of Milvus \
+                        (docs/clusters.md, \"A full disk\")";
             self.add(Severity::Critical, "cannot-write", about, format!("Writes fail on this member: {reason}"), then);
         }
     }

@@ -156,9 +156,10 @@ impl Recover {
         if found.is_some() && (self.data_dir.is_some() || self.settings.has_more_than_config()) {
             let cause =
                 "the Milvus of this configuration runs in containers, whose agent names its archive and its store";
-            return Err(
-                Error::new(ErrorKind::Unsupported, cause).advise("remove the flags for the archive and the store")
-            );
+            return Err(Error::new(ErrorKind::Unsupported, cause).advise(
+                "remove the flags for the archive and the store. To recover from a replica, first make it the agent's \
+                 archive (docs/replicas.md)",
+            ));
         }
         Ok(found)
     }
