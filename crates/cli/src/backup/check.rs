@@ -1,4 +1,6 @@
 //! `check`: whether the newest point in time can be restored, and Milvus has lost no data, as an exit code for monitoring.
+//!
+//! Unlike `status`, it does not connect to Milvus, so it can succeed while Milvus is down.
 
 use eyrie_agent::assessment::{Advisor, Examination, SharedPlace, ShownWarning, describe, limits_with_age};
 use eyrie_archive::Archive;
@@ -34,6 +36,7 @@ pub(super) struct Check {
 pub(super) struct AgeFlags {
     /// Fail if the newest restorable point in time is older than this period, such as 90s or 26h [default:
     /// agent.healthy-lag-secs]
+    // The archive of an idle Milvus is up to 30 s old, so a limit below 35 s needs a lower `tail.idle-age-ms`.
     #[arg(long, value_name = "PERIOD")]
     max_age: Option<Period>,
     /// Also fail if a restore may lose inserts or deletes that are older than this period. On an idle Milvus,

@@ -4,7 +4,11 @@
 //! tail ─▶ state of each collection ─▶ schedule (the agent), once (`take --flush`) ─▶ client ─▶ Milvus
 //! ```
 //! `schedule.rs` and `once.rs` decide, without I/O. No response of Milvus counts as proof that a write is safe: only a
-//! checkpoint in the source's keys does, as for the verdict.
+//! checkpoint in the source's keys does, as for the verdict. So the reported loss can exceed the true one by a minute.
+//!
+//! Milvus's own `dataNode.segment.syncPeriod: 30` is cheaper than these flushes, which seal segments. It writes files
+//! for each field every 30 s, but a segment only every 16 minutes. With that setting and a limit of three minutes, the
+//! agent flushes only when a checkpoint falls behind.
 
 mod client;
 mod failure;
