@@ -9,6 +9,7 @@
 //! The empty record with which etcd raises a revision counts as a key that survives.
 //!
 //! Records that compaction has yet to delete are excluded, so the hash does not depend on its progress.
+//! etcd up to 3.5.1 includes them, so its hash for a revision below the last compaction is not comparable.
 
 use crate::ids::{Position, Revision};
 use crate::record::position_key;

@@ -170,6 +170,7 @@ async fn member(config: Config) -> ObservedMember {
     // Without a leader it would only say that.
     let has_leader = status.as_ref().is_ok_and(|status| status.leader != 0);
     let health = if has_leader { page(&endpoint, &tls, "/health", LIMIT).await.ok() } else { None };
+    // If the handshake fails, the certificate is unknown: an expired one of etcd then appears only as `no-answer`.
     let certificate = got.as_ref().ok().and_then(|page| page.certificate.clone());
     let date = got.as_ref().ok().and_then(|page| page.date.as_deref()).and_then(UnixMillis::from_http_date);
     let date = date.map(|date| date.0 / 1000);
@@ -283,6 +284,7 @@ fn stores_here(endpoints: &[Address]) -> Vec<Local> {
 }
 
 /// The data directory in a server's command line.
+/// A server that gets its directory from a variable or a file is missed, and so is the disk that it shares.
 fn data_dir(words: &[String]) -> Option<String> {
     let name = words.first()?.rsplit('/').next()?;
     if name != "etcd" && !(name == "eyrie" && words.get(1).is_some_and(|word| word == "serve")) {

@@ -25,6 +25,7 @@ pub use storage::{Bucket, BucketAccess, Storage};
 use crate::{Error, ErrorKind, Result};
 
 /// The files that Milvus reads from its configuration folder. Later ones take precedence.
+/// Milvus 2.3.5 reads no `user.yaml`.
 pub const FILES: [&str; 3] = ["milvus.yaml", "default.yaml", "user.yaml"];
 
 /// What a backup needs to know of a Milvus. Addresses and paths are as Milvus sees them.

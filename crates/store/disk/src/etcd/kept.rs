@@ -1,5 +1,8 @@
 //! Notices that etcd has run again on the files that an adoption has kept. The directory then has two stores, and only
 //! the user knows which one counts.
+//!
+//! etcd can start on `before-adoption`, without the writes since the adoption. In a cluster, that is safe only if Eyrie
+//! has never had a majority. etcd empties a `--wal-dir` that has no `*.wal` file, and so deletes Eyrie's log in it.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;

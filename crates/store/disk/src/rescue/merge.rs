@@ -94,6 +94,7 @@ impl<'a> ClusterLog<'a> {
     }
 
     /// The highest number of requests in one log that follow `(index, term)`, and are not known to be committed.
+    /// A member that was killed within a heartbeat of an acknowledged write may have the entry, but not its commit.
     pub(super) fn count_uncommitted(&self, (index, term): (u64, u64)) -> usize {
         let count = |log: &&MemberLog| {
             let later = log.entries.range(index + 1..).filter(|(index, _)| !self.committed.contains_key(index));
