@@ -34,7 +34,8 @@ pub(crate) const OF_EVERYTHING: &str = "readers/all-";
 const EVERYTHING_LEASE_MS: u64 = LEASE_MS / 4;
 /// The end of the name of a recovery's lease, in the place of the nonce.
 pub(crate) const OF_RECOVERY: &str = "recover";
-/// Age at which that lease has ended. A recovery may wait for its user overnight.
+/// Age at which that lease has ended. A recovery may wait for its user overnight. Deleting `readers/*-recover` ends
+/// the lease sooner.
 const RECOVERY_LEASE_MS: u64 = 24 * LEASE_MS;
 /// A command does not wait longer than this for its lease to be written or removed.
 pub(crate) const WAIT_LIMIT: Duration = Duration::from_secs(10);

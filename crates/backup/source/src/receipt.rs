@@ -96,7 +96,8 @@ impl RestoreReceipt {
     }
 
     /// Whether the receipt explains a replaced source. A restore raises the revision above all archived ones, so the first
-    /// backup of its result uses the receipt up.
+    /// backup of its result uses the receipt up. With a `--bump-revision` that stays below them, the receipt is never
+    /// new, and the agent reports a broken history.
     pub fn is_new(&self, catalog: &Catalog) -> bool {
         let mut archived = catalog.timelines().filter_map(Timeline::newest_revision);
         self.is_from(catalog) && archived.all(|revision| revision < self.first_revision)

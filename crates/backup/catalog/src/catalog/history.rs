@@ -6,6 +6,9 @@
 //! ```
 //! Both forms give the same ranges and verdicts, since a summary has neither a gap nor a damaged file. A record that
 //! changes an entry retires its history file, and the other entries return to the checkpoints.
+//!
+//! No repair writes a history file again. Until a copy is put in its place, its part of the change log or the row log
+//! is lost, which is up to a week. The full snapshots of that period stay usable.
 
 mod closing;
 

@@ -52,7 +52,8 @@ const ESSENTIAL: [&str; 21] = [
 
 /// The values of `mq.type` that are also the beginning of a queue's own settings.
 const QUEUES: [&str; 4] = ["rocksmq", "kafka", "pulsar", "woodpecker"];
-/// While a reader of the queue is in this mode, it passes on nothing until it has caught up.
+/// While a reader of the queue is in this mode, it passes on nothing until it has caught up. Without the mode, by
+/// Milvus's source, two new readers can be merged wrongly only until one of them has its first time tick.
 const PURSUIT_MODE: &str = "mq.enablePursuitMode";
 const WOODPECKER_PREFIX: &str = "woodpecker.meta.prefix";
 const WOODPECKER_STORAGE: &str = "woodpecker.storage.type";

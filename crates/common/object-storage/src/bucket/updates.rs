@@ -2,6 +2,8 @@
 //!
 //! A retention policy, an immutable container, and Google's role of a creator all refuse that. An update then goes to a
 //! *successor*, `NAME~NUMBER`, and readers take the newest version. In any other bucket, there is only `NAME`.
+//!
+//! Only an imitation of Google's retention policy is tested, not Azure's immutable containers or the role of a creator.
 
 use std::collections::BTreeMap;
 

@@ -6,7 +6,9 @@
 //! Names are compared byte for byte: `/c` and `c` are two objects. Objects whose names the target does not support are
 //! reported and skipped, and the run counts as incomplete.
 //!
-//! The records of a backup are copied after its files, so that the target is a valid backup at any time.
+//! The records of a backup are copied after its files, so that the target is a valid backup at any time. There are two
+//! exceptions after an interruption, until the next run completes: a large backlog of records is not copied in order,
+//! and the source may have expired files that the copied records name.
 //!
 //! Deletions start after all copies have succeeded. By default, nothing is deleted if the source is empty. After an
 //! interruption, the next run continues: objects with the same length and a later time are not copied again.

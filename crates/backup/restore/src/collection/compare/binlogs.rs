@@ -150,7 +150,8 @@ impl<'a> BinlogReader<'a> {
         batch.unread.iter().filter(|(group, _)| groups.contains(&Some(**group))).map(|(_, log)| log.content().0).sum()
     }
 
-    /// The newest rows of a batch, with the fields whose logs `share` allows.
+    /// The newest rows of a batch, with the fields whose logs `share` allows. In storage version 3, the sample
+    /// leaves out a field with long texts, and one that was backfilled into files of other lengths.
     async fn read_sample(
         &self,
         reader: &SegmentReader<'_>,
