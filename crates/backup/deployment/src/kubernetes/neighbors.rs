@@ -78,6 +78,8 @@ pub(super) fn compare(own: Placed<'_>, other: Placed<'_>) -> Neighbor {
 }
 
 /// The agents of all namespaces; none for a user who may not list them.
+///
+/// An agent that is missing here, such as one in another cluster, is noticed only while it writes to the archive.
 fn list_agents(kubectl: &Kubectl) -> Vec<Workload> {
     let selector = format!("--selector={AGENT_LABEL}");
     let args =

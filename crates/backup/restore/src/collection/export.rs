@@ -1,4 +1,7 @@
 //! Exports collections of a point in time as a backup in the format of milvus-backup. Needs no Milvus.
+//!
+//! Zilliz's milvus-backup cannot restore segments that are older than an added vector field, or L0 deletes into Milvus
+//! 2.3. The plan does not warn of these two cases.
 
 use std::collections::BTreeMap;
 

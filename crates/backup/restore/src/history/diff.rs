@@ -1,4 +1,4 @@
-//! What differs between two key spaces.
+//! What differs between two key spaces. All keys of both are in memory.
 
 use std::fmt;
 

@@ -34,7 +34,7 @@ pub struct UsageReport {
     pub warnings: Vec<String>,
 }
 
-/// Lists the complete bucket, also outside of Milvus's root path.
+/// Lists the complete bucket, also outside of Milvus's root path. Earlier versions of objects are not counted.
 ///
 /// # Errors
 /// The store has no Milvus, or it or the bucket can't be read.

@@ -164,6 +164,7 @@ impl Ledger {
     }
 
     /// The number of restored rows to which the model has given other vectors than they had.
+    /// Rows that have got new keys are not compared.
     pub(super) fn count_changed_embeddings(&self) -> Result<u64> {
         let mut count = 0;
         if self.layout.has_computed_fields() {
