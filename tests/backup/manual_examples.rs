@@ -47,9 +47,9 @@ fn every_example_runs_as_printed_and_brings_all_rows_back() -> Result<()> {
     let mut host = Host::start()?;
     for (page, follow) in PAGES {
         let mut examples = Examples::read(page, &PLACEHOLDERS)?;
-        follow(&mut host, &mut examples).context(page)?;
+        follow(&mut host, &mut examples).with_context(|| format!("follow {page}"))?;
         examples.finish()?;
-        host.compare_rows().context(page)?;
+        host.compare_rows().with_context(|| format!("after {page}"))?;
     }
 
     host.call(&json!([["flush", "birds"]]))?;

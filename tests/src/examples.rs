@@ -11,6 +11,9 @@ use regex::Regex;
 use crate::binaries::source_dir;
 use crate::runbook::Machine;
 
+/// How `recover` asks for confirmation.
+const QUESTION: &str = "Type yes to run this plan: ";
+
 /// The examples of one page that have not run yet.
 pub struct Examples {
     page: String,
@@ -88,7 +91,8 @@ impl Example {
         let commands = format!("set -e\n{}", self.commands).replace('\'', r"'\''");
         let printed = machine.run(&format!("echo yes | SHELL=/bin/sh TERM=dumb script -qec '{commands}' /dev/null"))?;
 
-        let output = printed.replace(&machine.path("").display().to_string(), "/var/lib/");
+        // The answer is typed ahead, so its line break does not follow the question.
+        let output = printed.replace(QUESTION, "\n").replace(&machine.path("").display().to_string(), "/var/lib/");
         match find_missing_line(&self.sample, &output)? {
             Some(line) => bail!("{}did not print `{line}`, but:\n{output}", self.commands),
             None => Ok(printed.replace('\r', "")),
