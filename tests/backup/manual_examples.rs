@@ -152,6 +152,7 @@ fn recover_an_empty_machine(host: &mut Host, page: &mut Examples) -> Result<()> 
         host.machine.environment.push((name.to_owned(), CREDENTIAL.to_owned()));
     }
     let report = page.run(&host.machine, "eyrie recover")?;
+    ensure!(report.contains("may ignore user.yaml") == report.contains("Start Milvus 2.3."), "{report}");
     host.start_everything(&report)?;
     page.repeat(&host.machine, "eyrie status").map(drop)
 }

@@ -326,6 +326,7 @@ impl PreparedRestore {
                 "If its configuration is lost, put the saved file beside the default milvus.yaml{secrets}. Keep that file:"
             ));
             details.push(link);
+            details.extend(advise_on_ignored_file(&version));
 
             let is_notable =
                 |(name, value): &&(String, String)| settings.changed.contains(name) || name == LOGIN && value == "true";
@@ -337,6 +338,7 @@ impl PreparedRestore {
 
         if let Some(file) = &settings.milvus_file {
             details.extend(advise_on_lost_settings(file, settings.milvus_owner()));
+            details.extend(advise_on_ignored_file(&version));
             let secrets = settings.list_used_secrets();
             if !secrets.is_empty() {
                 details.push(format!(
@@ -386,6 +388,13 @@ fn advise_on_lost_settings(file: &Path, owner: Option<Owner>) -> [String; 2] {
         format!("If you have lost your own configuration of Milvus, {action}:"),
         format!("  {program} --backup=numbered {} FOLDER/", quote(file)),
     ]
+}
+
+/// Milvus 2.3.5 reads only `milvus.yaml`. With the saved file alone, it would start with all its defaults.
+fn advise_on_ignored_file(version: &str) -> Option<String> {
+    let may_ignore = ["2.2.", "2.3."].iter().any(|release| version.trim_start_matches('v').starts_with(release));
+    may_ignore
+        .then(|| "This release of Milvus may ignore user.yaml, so also copy its settings into milvus.yaml.".into())
 }
 
 /// The words that follow the name of a service whose files root has given away.
