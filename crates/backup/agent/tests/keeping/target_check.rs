@@ -62,6 +62,16 @@ async fn denial_of_the_settings_that_ends_before_the_plan_fails_the_restore() {
     assert_eq!(error.kind, ErrorKind::Storage(storage::ErrorKind::Denied), "{error}");
 }
 
+#[tokio::test]
+async fn denial_of_the_settings_that_turns_into_an_outage_fails_the_restore() {
+    let Checked { archive, faults, clearance } = check_while_key_rings_fail(Fault::Denied).await;
+
+    faults.clear();
+    faults.on(Action::List, Fault::Busy);
+    let error = clearance.unwrap().warn_if_unchecked(&archive, &Reporter::none()).await.unwrap_err();
+    assert_eq!(error.kind, ErrorKind::Storage(storage::ErrorKind::Unavailable), "{error}");
+}
+
 /// The result of `check_target`, with its archive.
 struct Checked {
     archive: Archive,

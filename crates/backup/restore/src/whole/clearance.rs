@@ -1,7 +1,8 @@
 //! Why a restore may write to its targets, although a Milvus could still be using them.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{Archive, Error, Result};
+use eyrie_archive::{Archive, Error, ErrorKind, Result};
+use eyrie_object_storage::ErrorKind::{Expired, Unavailable};
 use eyrie_object_storage::progress::Reporter;
 
 /// The answer to the question whether a Milvus still uses the bucket or the queue of a restore. No plan is made without one.
@@ -25,18 +26,20 @@ impl Clearance {
     /// Warns if the targets were not checked. Is called once the plan is made, since most causes fail the plan too.
     ///
     /// # Errors
-    /// The settings can be read now, so that another attempt can check the targets; or the catalog cannot be read.
+    /// The settings can be read now, so that another attempt can check the targets; or the archive does not respond.
     #[boxed(?Send)]
     pub async fn warn_if_unchecked(&self, archive: &Archive, reporter: &Reporter) -> Result<()> {
         let Self::SettingsUnread(cause) = self else { return Ok(()) };
         let catalog = archive.read_recent_catalog().await?.catalog;
-        if archive.read_newest_config(&catalog).await.is_ok() {
-            return Err(cause.clone().advise("run the same command again"));
+        match archive.read_newest_config(&catalog).await {
+            Ok(_) => return Err(cause.clone().advise("run the same command again")),
+            Err(error) if matches!(error.kind, ErrorKind::Storage(Unavailable | Expired)) => return Err(error),
+            Err(_) => {}
         }
 
         reporter.warn(format!(
             "cannot check whether a running Milvus uses the target bucket, because the archive's newest settings \
-             cannot be read: {}. If the target is Milvus's bucket, stop Milvus before the restore",
+             cannot be read: {}. If one may, interrupt this command now, and stop that Milvus",
             cause.what()
         ));
         Ok(())
