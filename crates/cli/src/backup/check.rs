@@ -72,7 +72,8 @@ impl Check {
         let catalog = examination.catalog().expect("the archive was read");
         let advisor = self.settings.advisor(Some(catalog));
         let verdict = protection::read(&archive, catalog).await;
-        let risk = ShownWarning::of_shared_place(SharedPlace::of_all_copies(&config), catalog);
+        let mut warnings = examination.agent_warnings.clone();
+        warnings.extend(ShownWarning::of_shared_place(SharedPlace::of_all_copies(&config), catalog));
 
         let is_archive_only = self.archive_only || catalog.replica().is_some();
 
@@ -84,7 +85,7 @@ impl Check {
         page.extend(explain_delay(&config, &assessment, now));
         page += &list_next_steps(&assessment, advisor);
         // `init` has its own warning
-        page.extend(risk.iter().filter(|_| !self.for_init).map(ToString::to_string));
+        page.extend(warnings.iter().filter(|_| !self.for_init).map(ToString::to_string));
         let answer = assessment.answer_for(Judge::Check);
         if !(self.for_init && answer == Answer::Yes) {
             page = format!("{}\n{page}", write_headline(&assessment, is_archive_only));
@@ -94,7 +95,7 @@ impl Check {
         match self.output {
             Output::Json => {
                 let mut value = to_json(&assessment, &verdict, now);
-                value["warnings"] = json!(Vec::from_iter(risk));
+                value["warnings"] = json!(warnings);
                 if is_archive_only {
                     value["archive_only"] = true.into();
                 }
