@@ -5,6 +5,7 @@ Runs within `cluster exec`.
 """
 
 import os
+import re
 import shlex
 import shutil
 import signal
@@ -93,6 +94,15 @@ def check_recovery(digest):
     passed("a lost etcd is recovered")
 
 
+def check_rotation():
+    eyrie("backup", "keygen", "new.key")
+    old, new = (re.search(r"age1\w+", Path(name).read_text())[0] for name in ["eyrie-backup.key", "new.key"])
+    report = eyrie("backup", "keys", "rotate", "--from", old, "--to", new, "--identity", "eyrie-backup.key", code=1)
+    assert "because the running backup encrypts" in report, report
+    eyrie("backup", "drill", "--identity", "new.key")
+    passed("a new key reads the archive")
+
+
 with tempfile.TemporaryDirectory() as folder:
     os.chdir(folder)
     settings = "statefulSet=true,storageType=local"
@@ -109,3 +119,4 @@ with tempfile.TemporaryDirectory() as folder:
     check_restore(rows)
     check_interruption()
     check_recovery(rows)
+    check_rotation()

@@ -6,6 +6,7 @@ Bitnami's etcd, whose data directory only its start script knows. On the day of 
 
 import json
 import os
+import re
 
 from compose import EYRIE, HOME, THREE_SERVICES, USER, is_milvus_healthy, run_as_user, session, write_project
 from kube import CHECK, await_archived, passed, run, wait_until
@@ -45,6 +46,11 @@ def protect():
     run(EYRIE, "history", says="rows inserted", **as_user)
     run(EYRIE, "history", "--timeline", "9", code=2, **as_user)
     run(EYRIE, "backup", "heal", "--identity", "eyrie-backup.key", **as_user)
+    run(EYRIE, "backup", "keygen", "new.key", **as_user)
+    old, new = (re.search(r"age1\w+", (folder / name).read_text())[0] for name in ["eyrie-backup/eyrie.yaml", "new.key"])
+    rotate = ["keys", "rotate", "--from", old, "--to", new, "--identity", "eyrie-backup.key"]
+    run(EYRIE, "backup", *rotate, code=1, says="because the running backup encrypts", **as_user)
+    run(EYRIE, "backup", "drill", "--identity", "new.key", **as_user)
     assert not list_containers("service=eyrie-command")
     return digest
 

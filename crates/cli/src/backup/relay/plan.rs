@@ -13,7 +13,7 @@ use crate::backup::{Output, list_main_commands};
 use crate::config::HOST_CONFIG;
 
 /// The commands whose results stay in Milvus or in the archive. `restore` is one if it restores collections.
-const RELAYED: [&str; 17] = [
+const RELAYED: [&str; 19] = [
     "status",
     "check",
     "history",
@@ -31,6 +31,8 @@ const RELAYED: [&str; 17] = [
     "release",
     "expire",
     "acknowledge",
+    "forget",
+    "keys",
 ];
 /// The commands among them that need the private key.
 const READ_CONTENT: [&str; 8] = ["history", "undo", "restore", "heal", "diff", "ls", "verify", "drill"];
@@ -223,7 +225,12 @@ mod tests {
 
     #[test]
     fn only_commands_without_places_of_this_machine_are_relayed() {
-        for line in ["history -v --since 10:42", "restore --collection=birds", "undo --from 1:00 --to now"] {
+        for line in [
+            "history -v --since 10:42",
+            "restore --collection=birds",
+            "undo --from 1:00 --to now",
+            "keys rotate --from a --to b",
+        ] {
             assert_eq!(plan_line(line).unwrap().words.join(" "), format!("eyrie backup {line}"));
         }
         assert_eq!(plan_line("list --config /etc/eyrie/eyrie.yaml").unwrap().words, ["eyrie", "backup", "list"]);
