@@ -161,6 +161,8 @@ fn replace_the_queue(host: &mut Host, page: &mut Examples) -> Result<()> {
     host.insert_rows()?;
     host.milvus = None;
     host.machine.run("for file in rocksmq/MANIFEST-*; do echo 'not a manifest of RocksDB' > $file; done")?;
+    let have_expired = || Ok(host.machine.run("etcdctl lease list")?.starts_with("found 0 leases"));
+    host.machine.poll("Milvus's sessions expire", have_expired)?;
 
     let report = page.run(&host.machine, "eyrie recover")?;
     host.machine.stop()?;
