@@ -165,8 +165,11 @@ fn replace_the_queue(host: &mut Host, page: &mut Examples) -> Result<()> {
     host.machine.poll("Milvus's sessions expire", have_expired)?;
 
     let report = page.run(&host.machine, "eyrie recover")?;
-    host.machine.stop()?;
-    host.start_everything(&report)
+    host.machine.store.take().context("the old etcd")?.stop()?;
+    host.machine.start_store(find_store_command(&report)?)?;
+    host.start_milvus()?;
+    // The agent has kept running.
+    host.machine.poll("Milvus is protected", || host.machine.run("eyrie status").map(|_| true))
 }
 
 impl Host {
