@@ -253,16 +253,19 @@ fn use_and_migrate(file: &Path) -> Result<()> {
     let backup = |args: &[&str]| eyrie.run(&[args, &["--config", text(&config)]].concat());
     let identity = known.identity_flags(&dir);
     let identity: Vec<&str> = identity.iter().map(String::as_str).collect();
-    let (first_format, queue): (u32, &[&str]) =
-        if known.unflushed_rows.is_some() { (2, &["--empty-queue"]) } else { (1, &[]) };
+    let queue: &[&str] = if known.unflushed_rows.is_some() { &["--empty-queue"] } else { &[] };
+    let first_format = match file.parent().and_then(Path::file_name).and_then(|release| release.to_str()) {
+        Some("1" | "2") => 1,
+        Some("3" | "4") => 2,
+        _ => 3,
+    };
 
     let objects = dir.join("milvus/objects");
     backup(&[&["restore", "--objects-only", "--to-bucket", text(&objects)][..], &identity].concat())?;
     let store = start(root.path(), &dir.join("store"), &place)?;
     let (first, mut restored) = (known.revision.to_string(), Vec::new());
-    for format in [first_format, 3] {
-        let name = format!("format-{format}");
-        store.etcdctl_ok(&["put", &name, "x"])?;
+    for (name, format) in [("released", first_format), ("migrated", 3)] {
+        store.etcdctl_ok(&["put", name, "x"])?;
         backup(&["take"])?;
         let list = backup(&["list", "--output", "json"])?;
         ensure!(newest(&list)? == (1, store.revision()?) && serde_json::from_str::<Value>(&list)?["format"] == format);
