@@ -2,9 +2,6 @@
 //!
 //! This can lose acknowledged writes: entries that only the other members had. So it is refused while any of them
 //! responds, and it reports what is known to be safe and what is unknown.
-//!
-//! The operator chooses the member by `log-last-index`, without its term. So the log of a former leader, which ends in
-//! uncommitted entries, can win over a shorter log that has acknowledged writes.
 
 use std::collections::BTreeSet;
 
