@@ -42,6 +42,11 @@ def now_ms():
     return int(time.time() * 1000)
 
 
+def forgets_deletes_in_compactions():
+    """Milvus 2.3 can flush a delete to a segment that it is merging, and leave that delete out of the merged segment."""
+    return utility.get_server_version().lstrip("v").startswith("2.3")
+
+
 def create(name):
     shards, kind = COLLECTIONS[name]
     key = {"dtype": DataType.VARCHAR, "max_length": 32} if kind == "text" else {"dtype": DataType.INT64}
@@ -51,7 +56,8 @@ def create(name):
         FieldSchema("vector", DataType.FLOAT_VECTOR, dim=DIM),
     ]
     partitions = {"num_partitions": 3} if kind == "text" else {}
-    collection = Collection(name, CollectionSchema(fields), shards_num=shards, **partitions)
+    properties = {"collection.autocompaction.enabled": "false"} if forgets_deletes_in_compactions() else None
+    collection = Collection(name, CollectionSchema(fields), shards_num=shards, properties=properties, **partitions)
     collection.create_index("vector", INDEX, timeout=TIMEOUT)
     collection.load(timeout=4 * TIMEOUT)
 

@@ -88,6 +88,8 @@ def begin_compactions(app: Application) -> None:
     with ThreadPoolExecutor(16) as pool:
         for _ in range(2):
             list(pool.map(lambda pair: pair[0].flush(pair[1]), collections))
+    if milvus_journal.forgets_deletes_in_compactions():
+        collections = [(client, name) for client, name in collections if name not in milvus_journal.COLLECTIONS]
     log(f"compactions begin: {[client.compact(name) for client, name in collections]}")
 
 
