@@ -4,6 +4,7 @@ usage: milvus_mistakes.py HOST:PORT prepare        `birds`; `twice`, with repeat
        milvus_mistakes.py HOST:PORT delete         600 of the 1,000 birds
        milvus_mistakes.py HOST:PORT count NAME      loads it first
        milvus_mistakes.py HOST:PORT release NAME    prints its ID
+       milvus_mistakes.py HOST:PORT insert NAME     one more row, which is not flushed
        milvus_mistakes.py HOST:PORT drop NAME
 """
 
@@ -38,6 +39,8 @@ def main():
     elif command == "release":
         Collection(names[0]).release(timeout=TIMEOUT)
         print(Collection(names[0]).describe()["collection_id"])
+    elif command == "insert":
+        Collection(names[0]).insert([[1000], [[1000.0] * 4]])
     elif command == "drop":
         Collection(names[0]).drop(timeout=TIMEOUT)
     else:

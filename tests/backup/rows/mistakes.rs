@@ -6,20 +6,13 @@ use eyrie_tests::binaries::source_dir;
 use eyrie_tests::files::files;
 use eyrie_tests::milvus::{Milvus, Storage, queue_setting};
 use eyrie_tests::peers;
-use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine, Runbook};
+use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine, Runbook, list_advice};
 
 #[test]
 fn heavy_the_buttons_of_the_console_bring_back_the_rows_of_a_real_milvus_and_plans_name_surprises() -> Result<()> {
-    let mut machine = Machine::new("/var/lib/milvus/objects", "/var/lib/archive")?;
-    let queue = queue_setting(&machine.path("milvus"));
-    machine.add_milvus_settings(&format!("address: '127.0.0.1:19530', queue: {{{queue}}}"))?;
-    machine.start_store(&format!("eyrie serve --data-dir {DATA_DIR}"))?;
-    let milvus = Milvus::start_tuned(&machine.path("milvus"), &machine.place, ENDPOINT, Storage::Folder, &[])?;
+    let (machine, milvus) = start_protected_milvus()?;
     let script = |words: &[&str]| milvus.python("milvus_mistakes.py", words);
 
-    script(&["prepare"])?;
-    machine.backup = Some(machine.start("backup.log", "eyrie agent")?);
-    machine.poll("the backup is current", || Ok(machine.try_run("eyrie backup check")?.0))?;
     script(&["delete"])?;
     machine.poll("the delete is archived", || Ok(says!(machine.run("eyrie history -v")?, "rows_deleted", 600)))?;
 
@@ -37,6 +30,40 @@ fn heavy_the_buttons_of_the_console_bring_back_the_rows_of_a_real_milvus_and_pla
 
     lose_and_heal_a_file(&machine, &milvus)?;
     follow_the_runbook_after_a_drop(&machine, &milvus)
+}
+
+#[test]
+fn heavy_the_advice_of_history_keeps_the_writes_between_a_release_and_a_drop() -> Result<()> {
+    let (machine, milvus) = start_protected_milvus()?;
+    let script = |words: &[&str]| milvus.python("milvus_mistakes.py", words);
+
+    script(&["release", "birds"])?;
+    machine.wait_for_backup()?;
+    script(&["insert", "birds"])?;
+    machine.wait_for_backup()?;
+    script(&["drop", "birds"])?;
+    machine.wait_for_backup()?;
+
+    // With --until, a later drop may be hidden, so the advice cannot be `before-drop`.
+    let history = machine.run("eyrie history --collection birds --kind dropped --until latest 2>&1")?;
+    let restore = list_advice(&history).find(|command| command.starts_with("eyrie restore"));
+    machine.run(restore.with_context(|| format!("no advice in:\n{history}"))?)?;
+    assert_eq!(script(&["count", "birds"])?, "1001", "{history}");
+    Ok(())
+}
+
+/// A Milvus with the collections of `milvus_mistakes.py`, and an agent that has caught up.
+fn start_protected_milvus() -> Result<(Machine, Milvus)> {
+    let mut machine = Machine::new("/var/lib/milvus/objects", "/var/lib/archive")?;
+    let queue = queue_setting(&machine.path("milvus"));
+    machine.add_milvus_settings(&format!("address: '127.0.0.1:19530', queue: {{{queue}}}"))?;
+    machine.start_store(&format!("eyrie serve --data-dir {DATA_DIR}"))?;
+    let milvus = Milvus::start_tuned(&machine.path("milvus"), &machine.place, ENDPOINT, Storage::Folder, &[])?;
+
+    milvus.python("milvus_mistakes.py", &["prepare"])?;
+    machine.backup = Some(machine.start("backup.log", "eyrie agent")?);
+    machine.poll("the backup is current", || Ok(machine.try_run("eyrie backup check")?.0))?;
+    Ok((machine, milvus))
 }
 
 /// Runs these steps of `actions.js` in a browser.

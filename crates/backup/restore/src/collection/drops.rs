@@ -32,6 +32,10 @@ pub(super) struct FoundDrop {
     /// The revision that marks it as dropped, and when that was received. Writes were possible until then.
     pub(super) revision: Revision,
     pub(super) at_ms: UnixMillis,
+    /// A later point in time than `before`, if [the row log may have writes](HistoryEntry::last_time_before_drop) between the two.
+    pub(super) last_time_before: Option<UnixMillis>,
+    /// Whether Milvus has dropped indexes or segments between `before` and `revision`.
+    pub(super) has_earlier_removals: bool,
     /// Whether only a partition was dropped.
     pub(super) is_partition: bool,
     /// Whether the collection has lost only its rows.
@@ -146,6 +150,8 @@ fn select(entries: &[HistoryEntry], wanted: &Wanted, ignored: &[CollectionId]) -
             before,
             revision: entry.at.revision,
             at_ms,
+            last_time_before: entry.last_time_before_drop(),
+            has_earlier_removals: event.has_earlier_removals,
             is_partition: event.kind == Subject::Partition,
             is_truncate: event.action == Action::Truncated,
             is_task: event.is_task,
@@ -201,6 +207,7 @@ mod tests {
             detail: String::new(),
             first_revision: None,
             is_task: false,
+            has_earlier_removals: false,
             renamed_from: None,
             granted_on: None,
             is_uncounted: false,

@@ -9,7 +9,7 @@ use eyrie_archive::key_space::KeySpace;
 use eyrie_archive::running_backup::is_backup_running;
 use eyrie_archive::wording::name_part;
 use eyrie_archive::{Archive, Error, ErrorKind, RequestedPoint, Result};
-use eyrie_catalog::{Catalog, PointInTime, RestoreRequest, Scope, TimelineId, UnixMillis};
+use eyrie_catalog::{Catalog, PointInTime, RestoreRequest, Scope, TimelineId};
 use eyrie_milvus_formats::broadcast::BroadcastKind;
 use eyrie_milvus_formats::ids::CollectionId;
 use eyrie_milvus_formats::logical::CollectionName;
@@ -403,7 +403,7 @@ impl<'a> Reader<'a> {
         let mut left_out = BTreeSet::new();
         let mut larger = BTreeSet::new();
         let mut smaller = BTreeSet::new();
-        for FoundDrop { name, rows, at_ms, timeline, before, is_task, is_truncate, .. } in &drops.earlier {
+        for FoundDrop { name, rows, at_ms, timeline, before, last_time_before, is_truncate, .. } in &drops.earlier {
             let Some(later) = collections.iter().find(|collection| collection.archived.name() == *name) else {
                 left_out.insert(name.to_string());
                 continue;
@@ -423,11 +423,8 @@ impl<'a> Reader<'a> {
                 self.notes.extend(smaller.insert(name).then_some(note));
             } else {
                 larger.insert(name);
-                // writes may have gone on between a release, at which `before` ends, and the drop
-                let moment = match later.unflushed {
-                    Some(_) if !is_task => PointInTime::Time(UnixMillis(at_ms.0 - 1)),
-                    _ => PointInTime::Revision(*before),
-                };
+                let time = last_time_before.filter(|_| later.unflushed.is_some());
+                let moment = time.map_or(PointInTime::Revision(*before), PointInTime::Time);
                 let point = RequestedPoint::named(moment, Some(*timeline));
                 let database = self.new_database.map(str::to_owned);
                 self.warn(

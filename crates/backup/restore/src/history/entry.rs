@@ -92,6 +92,17 @@ impl HistoryEntry {
         };
         Self { at, before_revision, before_ms: None, exact, text: printable(text), what }
     }
+
+    /// For a drop that follows a release of its collection: the last time before the drop itself.
+    ///
+    /// `before_revision` ends at the release, although clients can write until the drop. A row log has these writes.
+    /// There is no such time if indexes or segments were dropped first, as Milvus 2.6.0 to 2.6.4 does in every drop.
+    pub fn last_time_before_drop(&self) -> Option<UnixMillis> {
+        let event = self.what.in_milvus()?;
+        let has_earlier_steps = self.before_revision? < self.at.revision.before();
+        let follows_release = has_earlier_steps && !event.is_task && !event.has_earlier_removals;
+        (event.is_removal() && self.exact && follows_release).then(|| UnixMillis(self.at.at_ms.0 - 1))
+    }
 }
 
 impl EntryContent {

@@ -63,9 +63,10 @@ impl Drops {
         let (Some(before), Some(event)) = (last.before_revision, last.what.in_milvus()) else { return };
         let change = if event.action == Action::Truncated { "truncate" } else { "drop" };
 
-        // writes may have gone on between a release, at which `before` ends, and the drop
-        let moment = if self.has_row_log && is_last { "before-drop".to_owned() } else { before.to_string() };
-        let command = self.write_command(last, event, &moment);
+        let time = last.last_time_before_drop().filter(|_| self.has_row_log);
+        let before = time.map_or_else(|| before.to_string(), |time| time.to_string());
+        let moment = if self.has_row_log && is_last { "before-drop" } else { &before };
+        let command = self.write_command(last, event, moment);
         if self.is_name_reused {
             let name = shell_word(format!("{}_dropped", event.name));
             eprintln!(

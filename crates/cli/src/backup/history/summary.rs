@@ -164,6 +164,7 @@ mod tests {
             detail: String::new(),
             first_revision: None,
             is_task: false,
+            has_earlier_removals: false,
             renamed_from: None,
             granted_on: None,
             is_uncounted: false,

@@ -91,6 +91,9 @@ pub struct MilvusEvent {
     /// Whether Milvus has recorded where the change begins. Otherwise `first_revision` is inferred, and writes may follow it.
     #[serde(skip)]
     pub is_task: bool,
+    /// For a drop: whether Milvus has dropped indexes or segments since `first_revision`.
+    #[serde(skip)]
+    pub has_earlier_removals: bool,
     /// The collection's name before this change, if that was another.
     #[serde(skip)]
     pub renamed_from: Option<String>,

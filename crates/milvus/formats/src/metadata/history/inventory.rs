@@ -34,6 +34,8 @@ struct PossibleDrop {
     at_ms: i64,
     /// The rows of the segments that were dropped since then.
     rows: i64,
+    /// Whether a step has dropped an index or a segment.
+    has_removals: bool,
 }
 
 /// The earlier state of everything that a revision changes.
@@ -284,6 +286,7 @@ impl Inventory {
             detail: String::new(),
             first_revision: None,
             is_task: false,
+            has_earlier_removals: false,
             renamed_from: None,
             granted_on: None,
             is_uncounted: false,
@@ -336,13 +339,15 @@ impl Inventory {
             return;
         }
 
-        let mut steps = begun.unwrap_or(PossibleDrop { first_revision: revision, at_ms, rows: 0 });
+        let mut steps = begun.unwrap_or(PossibleDrop { first_revision: revision, at_ms, rows: 0, has_removals: false });
         steps.rows = steps.rows.saturating_add(event.rows.unwrap_or(0));
         match (event.kind, event.action) {
             (kind, Action::Dropped) if kind == Subject::Collection || event.is_task => {
                 (event.first_revision, event.rows) = (Some(steps.first_revision), Some(steps.rows));
+                event.has_earlier_removals = steps.has_removals;
             }
             (_, Action::Released) | (Subject::Index | Subject::Rows, Action::Dropped) => {
+                steps.has_removals |= event.action == Action::Dropped;
                 self.drops.insert(id, steps);
             }
             _ => {}

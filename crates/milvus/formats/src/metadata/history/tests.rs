@@ -99,6 +99,17 @@ fn a_drop_that_begins_with_the_segments_names_its_first_revision_and_all_rows() 
     assert_eq!(milvus.texts([segment(1, 3000, DROPPED, &[])]), ["3,000 rows dropped in `birds`"]);
     let dropped = milvus.write([collection(1, "birds", 2)]).remove(0);
     assert_eq!((dropped.first_revision, dropped.rows), (Some(first), Some(3000)));
+    assert!(dropped.has_earlier_removals);
+}
+
+#[test]
+fn a_release_before_a_drop_removes_nothing() {
+    let mut milvus = Milvus::with_birds();
+    milvus.write([load()]);
+    milvus.write([delete(load())]);
+    let first = milvus.revision;
+    let dropped = milvus.write([collection(1, "birds", 2)]).remove(0);
+    assert_eq!((dropped.first_revision, dropped.has_earlier_removals), (Some(first), false));
 }
 
 #[test]
