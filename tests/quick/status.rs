@@ -116,6 +116,22 @@ fn only_a_copy_of_this_archive_counts_as_its_replica() -> Result<()> {
 }
 
 #[test]
+fn without_the_archive_a_replica_is_named_but_not_called_up_to_date() -> Result<()> {
+    let mut milvus = protect()?;
+    milvus.config["replicas"] = json!([{"name": "second", "archive": milvus.path("replica")}]);
+    milvus.backup("copy")?;
+    milvus.store.caller()?.put("later", b"")?;
+    milvus.backup("take")?;
+    std::fs::remove_dir_all(milvus.path("archive"))?;
+
+    let (code, status) = read_status(&milvus)?;
+    assert_eq!((code, &status["replicas"][0]["behind_ms"]), (1, &Value::Null), "{status}");
+    let text = milvus.try_backup(&format!("status {ANY_AGE}"))?.1;
+    ensure!(!text.contains("up to date") && text.contains("replica second has a backup up to"), "{text}");
+    Ok(())
+}
+
+#[test]
 fn a_rebuilt_catalog_says_nothing_against_milvus() -> Result<()> {
     let milvus = protect()?;
     std::fs::remove_dir_all(milvus.path("archive/catalog"))?;

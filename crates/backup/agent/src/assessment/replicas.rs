@@ -17,7 +17,7 @@ pub(super) async fn examine(
     archived_until: Option<UnixMillis>,
 ) -> (ReplicaCopy, Option<ReplicaFault>) {
     let address = eyrie_text::safe_text(&section.archive.url.to_string());
-    let mut copy = ReplicaCopy { name: section.name.clone(), address, behind_ms: None };
+    let mut copy = ReplicaCopy { name: section.name.clone(), address, behind_ms: None, until_ms: None };
 
     let read =
         async { Examination::of_archive(&Archive::open(&config.of_replica(section), &Identities::default())?).await };
@@ -38,13 +38,15 @@ pub(super) async fn examine(
     };
 
     let copied_until = evidence.protection.and_then(|known| known.metadata_until_ms);
-    copy.behind_ms = copied_until.map(|until| archived_until.map_or(0, |archived| archived.since(until)));
+    copy.behind_ms = archived_until.zip(copied_until).map(|(archived, copied)| archived.since(copied));
+    let is_too_far_behind = copy.behind_ms.is_some_and(|behind_ms| behind_ms > section.max_lag.millis());
     let is_damage = |finding: &&Finding| matches!(finding, Finding::CatalogDamaged(_) | Finding::FilesDamaged(_));
     let fault = match evidence.findings.iter().find(is_damage) {
         Some(damage) => Some(ReplicaFault::Damaged(describe(damage))),
-        None if copy.behind_ms.is_some_and(|behind_ms| behind_ms <= section.max_lag.millis()) => None,
-        None => Some(ReplicaFault::Behind(copy.behind_ms)),
+        None if copied_until.is_none() || is_too_far_behind => Some(ReplicaFault::Behind(copy.behind_ms)),
+        None => None,
     };
+    copy.until_ms = copied_until.filter(|_| fault.is_none());
     (copy, fault)
 }
 

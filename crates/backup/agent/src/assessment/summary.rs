@@ -75,6 +75,9 @@ pub struct ReplicaCopy {
     pub address: String,
     /// How far it is behind the archive; `None` if that is not known.
     pub behind_ms: Option<u64>,
+    /// The time up to which the replica has a backup, if the replica was read and has no fault.
+    #[serde(skip)]
+    pub until_ms: Option<UnixMillis>,
 }
 
 /// The state of a backup in words and in figures.
@@ -185,6 +188,13 @@ impl ShownWarning {
         Self { sentence, next: format!("run this command on the agent's machine, or check the bucket with {heal}") }
     }
 
+    /// Points to a replica that has a backup, for a user whose archive cannot be read.
+    fn of_surviving_replica(replica: &ReplicaCopy) -> Option<Self> {
+        let sentence = format!("the replica {} has a backup up to {}", replica.name, replica.until_ms?.to_readable());
+        let next = "if the archive is lost, make that replica the archive before you back up again (docs/replicas.md)";
+        Some(Self { sentence, next: next.into() })
+    }
+
     /// The warning about copies that would all be lost with Milvus, unless the user has accepted that.
     pub fn of_shared_place(place: Option<SharedPlace>, catalog: &Catalog) -> Option<Self> {
         let place = place?;
@@ -250,7 +260,10 @@ impl Summary {
         let describe = |replica: &ReplicaCopy| match replica.behind_ms {
             Some(0) => format!(", and {} (up to date)", replica.address),
             Some(behind_ms) => format!(", and {} ({} behind)", replica.address, duration(behind_ms)),
-            None => format!(", and {} (NOT known to have a backup)", replica.address),
+            None => match replica.until_ms {
+                Some(until_ms) => format!(", and {} (up to {})", replica.address, until_ms.to_readable()),
+                None => format!(", and {} (NOT known to have a backup)", replica.address),
+            },
         };
         self.archive.clone() + &self.replicas.iter().map(describe).collect::<String>()
     }
@@ -290,7 +303,9 @@ impl Situation<'_> {
 
     fn list_warnings(&self) -> Vec<ShownWarning> {
         let place = self.catalog.and_then(|catalog| ShownWarning::of_shared_place(self.shared_place, catalog));
-        self.agent_warnings.iter().chain(&self.obstacles).cloned().chain(place).collect()
+        let survivors = self.replicas.iter().filter(|_| self.catalog.is_none());
+        let survivors = survivors.filter_map(ShownWarning::of_surviving_replica);
+        survivors.chain(self.agent_warnings.iter().chain(&self.obstacles).cloned()).chain(place).collect()
     }
 
     fn describe_loss(&self, summary: &Summary) -> String {

@@ -147,6 +147,7 @@ fn summarize(shared: &Shared, catalog: Option<&Catalog>, health: &Health, silenc
         name: replica.name.clone(),
         address: replica.address.clone(),
         behind_ms: replica.behind_ms,
+        until_ms: None,
     };
     let is_replica = catalog.is_some_and(|catalog| catalog.replica().is_some());
 
