@@ -41,6 +41,8 @@ pub enum ReleaseFault {
     MissesLocalStatistics,
     /// The release's Woodpecker reads only files of version 5, and only keys at the top level.
     HasEarlyWoodpecker,
+    /// The release reads its settings only from `milvus.yaml`, not from `user.yaml`.
+    IgnoresUserFile,
 }
 
 /// Major, minor and patch version.
@@ -165,6 +167,8 @@ impl ReleaseFault {
             // Pull request 53530
             Self::NestsLocalFiles | Self::MissesLocalStatistics => &[(3, 0, 0)..(3, 0, 2)],
             Self::HasEarlyWoodpecker => &[(2, 6, 0)..(2, 6, 24)],
+            // Seen in 2.3.5. Other releases before 2.4 were not examined.
+            Self::IgnoresUserFile => &[(0, 0, 0)..(2, 4, 0)],
         }
     }
 }

@@ -11,6 +11,7 @@ use eyrie_archive::installation::find_user_name;
 use eyrie_archive::wording::quoted;
 use eyrie_catalog::{PointInTime, WriterId};
 use eyrie_disk::datadir::DataDirFormat;
+use eyrie_milvus_formats::ReleaseFault;
 use eyrie_object_storage::owner::Owner;
 use eyrie_text::{command, printable, shell_word};
 
@@ -315,7 +316,7 @@ impl PreparedRestore {
         // The user's own files may differ from those of an earlier point in time, or of another place.
         let is_as_before = self.request.operation() == Operation::Recover && self.is_newest_setup();
         if let (Some(file), true) = (&settings.milvus_file, is_as_before && settings.is_complete) {
-            let [_, link] = advise_on_lost_settings(file, settings.milvus_owner());
+            let (_, link) = advise_on_lost_settings(file, settings.milvus_owner(), &version);
             let secrets = settings.list_used_secrets();
             let secrets = if secrets.is_empty() {
                 String::new()
@@ -325,8 +326,7 @@ impl PreparedRestore {
             details.push(format!(
                 "If its configuration is lost, put the saved file beside the default milvus.yaml{secrets}. Keep that file:"
             ));
-            details.push(link);
-            details.extend(advise_on_ignored_file(&version));
+            details.extend(link);
 
             let is_notable =
                 |(name, value): &&(String, String)| settings.changed.contains(name) || name == LOGIN && value == "true";
@@ -337,8 +337,9 @@ impl PreparedRestore {
         }
 
         if let Some(file) = &settings.milvus_file {
-            details.extend(advise_on_lost_settings(file, settings.milvus_owner()));
-            details.extend(advise_on_ignored_file(&version));
+            let (introduction, link) = advise_on_lost_settings(file, settings.milvus_owner(), &version);
+            details.push(introduction);
+            details.extend(link);
             let secrets = settings.list_used_secrets();
             if !secrets.is_empty() {
                 details.push(format!(
@@ -376,25 +377,22 @@ fn format_settings<'a>(settings: impl Iterator<Item = &'a (String, String)>) -> 
     pairs.chunks(4).map(|line| line.join("    ")).collect()
 }
 
+/// An introduction, and the lines that say how to give Milvus the saved settings.
+///
 /// The backup archives later changes of this file, so Milvus should read it and not a copy. An existing file is kept.
-fn advise_on_lost_settings(file: &Path, owner: Option<Owner>) -> [String; 2] {
+fn advise_on_lost_settings(file: &Path, owner: Option<Owner>, version: &str) -> (String, Vec<String>) {
     // the file may be in the private folder of the store's user; only root keeps the owner of a copy
     let is_reachable = owner.is_none_or(|owner| owner.can_reach(file));
     let (action, program) = match is_reachable {
         true => ("link the saved settings beside the default milvus.yaml, and keep the linked file", "ln -s"),
         false => ("copy the saved settings beside the default milvus.yaml", "sudo cp -p"),
     };
-    [
-        format!("If you have lost your own configuration of Milvus, {action}:"),
-        format!("  {program} --backup=numbered {} FOLDER/", quote(file)),
-    ]
-}
 
-/// Milvus 2.3.5 reads only `milvus.yaml`. With the saved file alone, it would start with all its defaults.
-fn advise_on_ignored_file(version: &str) -> Option<String> {
-    let may_ignore = ["2.2.", "2.3."].iter().any(|release| version.trim_start_matches('v').starts_with(release));
-    may_ignore
-        .then(|| "This release of Milvus may ignore user.yaml, so also copy its settings into milvus.yaml.".into())
+    let mut lines = vec![format!("  {program} --backup=numbered {} FOLDER/", quote(file))];
+    if ReleaseFault::IgnoresUserFile.may_affect_version(version) {
+        lines.push("This release of Milvus may ignore user.yaml, so also copy its settings into milvus.yaml.".into());
+    }
+    (format!("If you have lost your own configuration of Milvus, {action}:"), lines)
 }
 
 /// The words that follow the name of a service whose files root has given away.
@@ -428,8 +426,17 @@ mod tests {
 
     #[test]
     fn the_saved_settings_are_linked_and_overwrite_nothing() {
-        let [_, command] = advise_on_lost_settings(Path::new("/saved/user.yaml"), None);
+        let (_, lines) = advise_on_lost_settings(Path::new("/saved/user.yaml"), None, "2.6.20");
 
-        assert_eq!(command.trim(), "ln -s --backup=numbered /saved/user.yaml FOLDER/");
+        assert_eq!(lines, ["  ln -s --backup=numbered /saved/user.yaml FOLDER/"]);
+    }
+
+    #[test]
+    fn a_release_that_ignores_the_saved_settings_is_recognized_without_its_patch_version() {
+        for (version, is_ignored) in [("2.3.5", true), ("2.3", true), ("v2.2.16", true), ("2.4", false)] {
+            let (_, lines) = advise_on_lost_settings(Path::new("/saved/user.yaml"), None, version);
+
+            assert_eq!(lines.concat().contains("may ignore user.yaml"), is_ignored, "{version}");
+        }
     }
 }
