@@ -68,6 +68,11 @@ pub enum ErrorKind {
 }
 
 impl ErrorKind {
+    /// Whether the bucket may serve the same request a moment later: it did not respond, or a token has expired.
+    pub fn is_passing_storage_failure(self) -> bool {
+        matches!(self, Self::Storage(storage::ErrorKind::Unavailable | storage::ErrorKind::Expired))
+    }
+
     /// What is safe despite the error. Empty if that depends on the operation, whose description then has it.
     pub fn safe(self) -> &'static str {
         match self {

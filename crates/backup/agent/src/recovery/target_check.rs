@@ -4,8 +4,7 @@
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::config::{Config, MilvusSection};
 use eyrie_archive::setup::normalize_endpoint;
-use eyrie_archive::{Archive, Error, ErrorKind, Result};
-use eyrie_object_storage as storage;
+use eyrie_archive::{Archive, Error, Result};
 use eyrie_object_storage::bucket::BucketUrl;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_restore::whole::{Clearance, Invocation, ObjectMode, OldQueueUse, QueueTarget, Request};
@@ -93,8 +92,6 @@ fn is_own_bucket(section: &MilvusSection, request: &Request) -> bool {
 /// For a restore without a configuration: what the archived settings say about the target bucket.
 #[boxed(?Send)]
 async fn identify_bucket(archive: &Archive, request: &Request) -> Result<TargetBucket> {
-    use storage::ErrorKind::{Expired, Unavailable};
-
     // on a spare machine, the same path is another folder
     if request.objects.to().is_none_or(|to| to.bucket.server().is_empty()) {
         return Ok(TargetBucket::Other);
@@ -108,7 +105,7 @@ async fn identify_bucket(archive: &Archive, request: &Request) -> Result<TargetB
             Ok(TargetBucket::OfMilvus { endpoints: source.endpoints })
         }
         Ok(_) => Ok(TargetBucket::Other),
-        Err(error) if matches!(error.kind, ErrorKind::Storage(Unavailable | Expired)) => Err(error),
+        Err(error) if error.kind.is_passing_storage_failure() => Err(error),
         // A denial may last: credentials need not cover the key rings, if the given key opens the restored point.
         Err(error) => Ok(TargetBucket::Unknown(error)),
     }

@@ -1,8 +1,7 @@
 //! Why a restore may write to its targets, although a Milvus could still be using them.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{Archive, Error, ErrorKind, Result};
-use eyrie_object_storage::ErrorKind::{Expired, Unavailable};
+use eyrie_archive::{Archive, Error, Result};
 use eyrie_object_storage::progress::Reporter;
 
 /// The answer to the question whether a Milvus still uses the bucket or the queue of a restore. No plan is made without one.
@@ -33,7 +32,7 @@ impl Clearance {
         let catalog = archive.read_recent_catalog().await?.catalog;
         match archive.read_newest_config(&catalog).await {
             Ok(_) => return Err(cause.clone().advise("run the same command again")),
-            Err(error) if matches!(error.kind, ErrorKind::Storage(Unavailable | Expired)) => return Err(error),
+            Err(error) if error.kind.is_passing_storage_failure() => return Err(error),
             Err(_) => {}
         }
 
