@@ -152,7 +152,7 @@ fn recover_an_empty_machine(host: &mut Host, page: &mut Examples) -> Result<()> 
         host.machine.environment.push((name.to_owned(), CREDENTIAL.to_owned()));
     }
     let report = page.run(&host.machine, "eyrie recover")?;
-    ensure!(report.contains("may ignore user.yaml") == report.contains("Start Milvus 2.3."), "{report}");
+    ensure!(report.contains("may ignore user.yaml") == report.contains("Start Milvus 2.3"), "{report}");
     host.start_everything(&report)?;
     page.repeat(&host.machine, "eyrie status").map(drop)
 }
@@ -161,8 +161,7 @@ fn replace_the_queue(host: &mut Host, page: &mut Examples) -> Result<()> {
     host.insert_rows()?;
     host.milvus = None;
     host.machine.run("for file in rocksmq/MANIFEST-*; do echo 'not a manifest of RocksDB' > $file; done")?;
-    let have_expired = || Ok(host.machine.run("etcdctl lease list")?.starts_with("found 0 leases"));
-    host.machine.poll("Milvus's sessions expire", have_expired)?;
+    host.machine.wait_for_expired_sessions()?;
 
     let report = page.run(&host.machine, "eyrie recover")?;
     host.machine.store.take().context("the old etcd")?.stop()?;

@@ -8,8 +8,7 @@ use std::collections::VecDeque;
 use anyhow::{Context, Result, bail, ensure};
 use regex::Regex;
 
-use crate::binaries::source_dir;
-use crate::runbook::Machine;
+use crate::runbook::{Machine, Runbook};
 
 /// How `recover` asks for confirmation.
 const QUESTION: &str = "Type yes to run this plan: ";
@@ -28,15 +27,15 @@ struct Example {
 impl Examples {
     /// Reads a page below `docs/`, and replaces each placeholder in its commands with a value.
     pub fn read(page: &str, placeholders: &[(&str, &str)]) -> Result<Examples> {
-        let text = std::fs::read_to_string(source_dir().join("../docs").join(page))?;
+        let text = Runbook::read_page(page)?;
         let mut examples = Examples { page: page.to_owned(), remaining: VecDeque::new() };
-        for block in text.split("```").skip(1).step_by(2) {
-            match (block.split_once('\n'), examples.remaining.back_mut()) {
-                (Some(("sh", commands)), _) => {
-                    examples.remaining.push_back(Example { commands: commands.to_owned(), sample: String::new() });
+        for (language, lines) in text.list_blocks("")? {
+            match (language, examples.remaining.back_mut()) {
+                ("sh", _) => {
+                    examples.remaining.push_back(Example { commands: lines.to_owned(), sample: String::new() })
                 }
-                (Some(("text", sample)), Some(example)) if example.sample.is_empty() => example.sample.push_str(sample),
-                _ => bail!("{page}: this block is neither an example nor its sample:\n{block}"),
+                ("text", Some(example)) if example.sample.is_empty() => example.sample.push_str(lines),
+                _ => bail!("{page}: this block is neither an example nor its sample:\n{lines}"),
             }
         }
 

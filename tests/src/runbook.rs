@@ -54,10 +54,14 @@ impl Runbook {
 
     /// The first block of commands after these words.
     pub fn block(&self, after: &str) -> Result<String> {
-        let (_, rest) = self.text.split_once(after).with_context(|| format!("the page does not say `{after}`"))?;
-        let block = rest.split("```").nth(1).with_context(|| format!("no commands follow `{after}`"))?;
-        let (_language, lines) = block.split_once('\n').context("a block without lines")?;
+        let (_, lines) = self.list_blocks(after)?.next().with_context(|| format!("no commands follow `{after}`"))?;
         Ok(lines.trim().to_owned())
+    }
+
+    /// The language and the lines of each block after these words.
+    pub(crate) fn list_blocks(&self, after: &str) -> Result<impl Iterator<Item = (&str, &str)>> {
+        let (_, rest) = self.text.split_once(after).with_context(|| format!("the page does not say `{after}`"))?;
+        Ok(rest.split("```").skip(1).step_by(2).map(|block| block.split_once('\n').unwrap_or((block, ""))))
     }
 
     /// The first command that begins with these words, and stands in backticks within a sentence.
@@ -71,9 +75,8 @@ impl Runbook {
     ///
     /// Numbers, times and the lengths of spaces may differ, `…` stands for any text, and the output may have more lines.
     pub fn check_sample(&self, after: &str, output: &str, machine: &Machine) -> Result<()> {
-        let (_, rest) = self.text.split_once(after).with_context(|| format!("the page does not say `{after}`"))?;
-        let sample = rest.split_once("```text\n").and_then(|(_, rest)| rest.split("```").next());
-        let sample = sample.with_context(|| format!("no sample follows `{after}`"))?;
+        let sample = self.list_blocks(after)?.find(|(language, _)| *language == "text");
+        let (_, sample) = sample.with_context(|| format!("no sample follows `{after}`"))?;
         let output = output.replace(&machine.path("").display().to_string(), "/var/lib/");
 
         match find_missing_line(sample, &output)? {
@@ -296,6 +299,11 @@ impl Machine {
     pub fn replace_eyrie(&self, program: impl AsRef<std::path::Path>) -> Result<()> {
         std::fs::remove_file(self.path("bin/eyrie"))?;
         Ok(symlink(program, self.path("bin/eyrie"))?)
+    }
+
+    /// Waits until the sessions of a killed Milvus have expired.
+    pub fn wait_for_expired_sessions(&self) -> Result<()> {
+        self.poll("Milvus's sessions expire", || Ok(self.run("etcdctl lease list")?.starts_with("found 0 leases")))
     }
 
     /// Stops the backup and the store, as a service manager does.

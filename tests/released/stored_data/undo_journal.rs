@@ -129,7 +129,7 @@ fn start(machine: &mut Machine) -> Result<Milvus> {
 /// Kills Milvus, and stops the backup and the store when the archive has everything.
 fn stop(machine: &mut Machine, milvus: &mut Milvus) -> Result<()> {
     milvus.kill9()?;
-    machine.poll("Milvus's leases expire", || Ok(machine.run("etcdctl lease list")?.starts_with("found 0 leases")))?;
+    machine.wait_for_expired_sessions()?;
     machine.wait_for_backup()?;
     machine.stop()
 }
