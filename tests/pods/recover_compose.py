@@ -74,8 +74,9 @@ def test_three_services():
     project.run(*COMPOSE, "down")
     project.run(*RECOVER[:-1], "--dry-run", code=2, says="a dry run starts nothing")
     assert not re.search("(?m)^[0-9a-f]{12,}$", project.run(*COMPOSE, "ps", "--quiet", "minio"))
+    project.run(*RECOVER, code=2, says="starting the stopped services that Milvus depends on: minio")
     project.run(*RECOVER, code=2, says="so you may need no restore")
-    # the examination has started MinIO, which does not survive the loss of its files
+    # a running MinIO does not survive the loss of its files
     project.run(*COMPOSE, "down")
 
     for volume in ["etcd", "minio", "milvus"]:

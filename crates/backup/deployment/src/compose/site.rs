@@ -126,13 +126,7 @@ impl ComposeSite {
     pub fn begin_dry_run(&mut self) -> Result<Option<String>> {
         self.is_dry_run = true;
 
-        let mut stopped = Vec::new();
-        for name in self.list_dependencies() {
-            if !stopped.contains(&name) && self.run_on(&["ps", "--quiet"], &[name])?.trim().is_empty() {
-                stopped.push(name);
-            }
-        }
-
+        let stopped = self.list_stopped_dependencies()?;
         let names = stopped.join(", ");
         let command = self.compose.tool().command_line(&[START, stopped.as_slice()].concat());
         Ok((!stopped.is_empty()).then(|| {
@@ -172,6 +166,16 @@ impl ComposeSite {
         let own = [Part::Milvus, Part::Agent, Part::Store].map(|part| self.names(part)).concat();
         let all = self.project.milvus.iter().flat_map(|service| list_lasting_dependencies(&service.definition));
         all.filter(|name| !own.contains(name)).collect()
+    }
+
+    fn list_stopped_dependencies(&self) -> Result<Vec<&str>> {
+        let mut stopped = Vec::new();
+        for name in self.list_dependencies() {
+            if !stopped.contains(&name) && self.run_on(&["ps", "--quiet"], &[name])?.trim().is_empty() {
+                stopped.push(name);
+            }
+        }
+        Ok(stopped)
     }
 
     fn run_container(&self, access: Access, order: &Order, progress: Progress<'_>) -> Result<Reply> {
@@ -337,6 +341,10 @@ impl Site for ComposeSite {
     fn run_worker(&mut self, access: Access, _: Option<&str>, order: &Order, progress: Progress<'_>) -> Result<Reply> {
         // After `docker compose down`, only a running object store can tell whether its bucket is lost.
         let examines_for_run = !self.is_dry_run && matches!(&order.task, Task::Examine(point) if !point.is_rehearsal);
+        if examines_for_run && let stopped @ [_, ..] = &self.list_stopped_dependencies()?[..] {
+            let names = stopped.join(", ");
+            progress(ProgressLine::Detail(format!("starting the stopped services that Milvus depends on: {names}")));
+        }
         if access == Access::WriteMilvus || examines_for_run {
             self.run_on(START, &self.list_dependencies())?;
         }
