@@ -51,6 +51,8 @@ pub(super) struct CollectionAtPoint {
     pub(super) sizes: BTreeMap<ObjectName, u64>,
     /// What the row log adds to `archived`, if it has the collection's messages.
     pub(super) unflushed: Option<Unflushed>,
+    /// Whether Milvus drops indexes or segments of the collection between `revision` and the end of `unflushed`.
+    pub(super) has_later_removals: bool,
 }
 
 impl CollectionAtPoint {
@@ -132,6 +134,7 @@ impl<'k> Instance<'k> {
             flushed_until_ms: self.checkpoints.get(&id).and_then(|at| at.unix_ms().try_into().ok()).map(UnixMillis),
             sizes: self.sizes.get(&id).cloned().unwrap_or_default(),
             unflushed: None,
+            has_later_removals: false,
         })
     }
 }

@@ -312,6 +312,7 @@ impl<'a> Reader<'a> {
         }
 
         let mut collection = instance.describe(drop.id, &self.wanted)?;
+        collection.has_later_removals = drop.has_earlier_removals;
         let aliases = &mut collection.archived.backup.aliases;
         aliases.extend(drop.aliases.iter().cloned());
         aliases.sort();

@@ -294,8 +294,10 @@ impl Planner<'_> {
         // a revision has the writes until the next one: perhaps the delete that is to be undone, or not all before a drop
         let moment = match (self.request.at, &point.unflushed) {
             (RestorePoint::At(at), Some(_)) => at,
-            (RestorePoint::BeforeDrop, Some(rows)) => PointInTime::Time(UnixMillis(rows.writes.until_ms.0 - 1)),
-            (_, None) => PointInTime::Revision(point.revision),
+            (RestorePoint::BeforeDrop, Some(rows)) if !point.has_later_removals => {
+                PointInTime::Time(UnixMillis(rows.writes.until_ms.0 - 1))
+            }
+            _ => PointInTime::Revision(point.revision),
         };
         let moment = if moment == PointInTime::Latest { PointInTime::Revision(point.revision) } else { moment };
         let point = RequestedPoint::named(moment, Some(point.timeline));
