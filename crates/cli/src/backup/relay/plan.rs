@@ -149,7 +149,7 @@ pub(in crate::backup) fn add_flags(command: Command) -> Command {
         .help("Run beside the agent of this Milvus [default: the Milvus for which `eyrie init` ran in this folder]");
     let context = Arg::new("context").value_name("NAME").requires("kubernetes").help("Context of kubectl");
     let flags = [release.long("kubernetes"), context.long("context")];
-    command.args(flags.map(|flag| flag.help_heading("Archive and source").hide(!is_main)))
+    command.args(flags.map(|flag| flag.help_heading("Archive and source").hide(!is_main).global(true)))
 }
 
 /// Refuses `--kubernetes` for a command that must run here, where it would work on another Milvus.
@@ -258,6 +258,12 @@ mod tests {
             assert!(plan_line(line).is_none() && check_local_flags(&split(line)).is_err(), "{line}");
         }
         assert!(check_local_flags(&split("recover --kubernetes milvus/r")).is_ok());
+    }
+
+    #[test]
+    fn the_flags_of_kubernetes_may_follow_a_subcommand() {
+        let keys = add_flags(Command::new("keys").subcommand(Command::new("list")));
+        assert!(keys.try_get_matches_from(split("keys list --kubernetes milvus/r --context staging")).is_ok());
     }
 
     #[test]
