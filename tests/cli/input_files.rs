@@ -265,7 +265,6 @@ fn ways() -> Vec<(&'static str, fn(&str) -> Vec<u8>)> {
         ("old Mac line ends", |text| text.replace('\n', "\r").into_bytes()),
         ("UTF-16", |text| utf16(&format!("\u{feff}{}", text.replace('\n', "\r\n")), u16::to_le_bytes)),
         ("UTF-16, big end first", |text| utf16(&format!("\u{feff}{text}"), u16::to_be_bytes)),
-        ("UTF-16 without a mark", |text| utf16(text, u16::to_le_bytes)),
         ("no final line end", |text| text.trim_end().into()),
         ("empty lines at the end", |text| format!("{text}\n\n\n").into_bytes()),
     ]
@@ -275,6 +274,7 @@ fn encodings(clean: &str) -> (Vec<(&'static str, Vec<u8>)>, Vec<(&'static str, V
     let same = ways().into_iter().map(|(name, save)| (name, save(clean))).collect();
     let refused = vec![
         ("Latin-1", [clean.as_bytes(), b"\n# M\xfcller\n"].concat(), "UTF-8"),
+        ("UTF-16 without a mark", clean.encode_utf16().flat_map(u16::to_le_bytes).collect(), "UTF-8"),
         ("a web page", format!("<!DOCTYPE html>\n<html>{clean}</html>").into_bytes(), "web page"),
         ("nothing", Vec::new(), "empty"),
         ("zeros, as after a power failure", vec![0; 64], "power failure"),

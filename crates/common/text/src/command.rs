@@ -13,13 +13,12 @@ use serde::{Deserialize, Serialize};
 use crate::shell_word;
 
 /// The flags that all commands on an archive have. Each takes a value.
-const SHARED_FLAGS: [&str; 10] = [
+const SHARED_FLAGS: [&str; 9] = [
     "--config",
     "--archive",
     "--replica",
     "--as-of",
     "--etcd",
-    "--endpoints",
     "--bucket",
     "--bucket-root",
     "--milvus-root",

@@ -20,10 +20,7 @@ fn decoded(bytes: &[u8]) -> Result<String, Flaw> {
         return utf16(rest, u16::from_be_bytes);
     }
     if bytes.contains(&0) {
-        return match utf16_without_mark(bytes) {
-            Some(order) => utf16(bytes, order),
-            None => Err(binary(bytes)),
-        };
+        return Err(binary(bytes));
     }
     match std::str::from_utf8(bytes) {
         // Concatenated files can start with two byte-order marks.
@@ -59,28 +56,12 @@ fn utf16(bytes: &[u8], order: fn([u8; 2]) -> u16) -> Result<String, Flaw> {
     Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 
-/// Detects the byte order of UTF-16 without a byte-order mark: Latin letters and line ends have a zero in one half of
-/// each code unit. The result is unambiguous if the other half has no zeros.
-fn utf16_without_mark(bytes: &[u8]) -> Option<fn([u8; 2]) -> u16> {
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    let zeros = |half: usize| pairs.iter().filter(|pair| pair[half] == 0).count();
-    let first = zeros(0);
-    let second = zeros(1);
-    let most = pairs.len().div_ceil(2);
-    match (first, second) {
-        _ if !rest.is_empty() => None,
-        (0, high) if high >= most => Some(u16::from_le_bytes),
-        (high, 0) if high >= most => Some(u16::from_be_bytes),
-        _ => None,
-    }
-}
-
 fn binary(bytes: &[u8]) -> Flaw {
     if bytes.iter().all(|byte| *byte == 0) {
         let cause = "the file contains only zero bytes, probably because of a power failure";
         return Flaw::new(None, cause, "restore the file from a copy");
     }
-    Flaw::new(None, "the file is not text", "check the path")
+    Flaw::new(None, "the file is not text in UTF-8", "check the path, or save the file as UTF-8")
 }
 
 fn not_utf8(bytes: &[u8], at: usize) -> Flaw {
@@ -119,16 +100,14 @@ mod tests {
         let little = utf16_bytes(TEXT, u16::to_le_bytes);
         let big = utf16_bytes(TEXT, u16::to_be_bytes);
         let windows = TEXT.replace('\n', "\r\n");
-        let saved: [Vec<u8>; 9] = [
+        let saved: [Vec<u8>; 7] = [
             TEXT.into(),
             [b"\xef\xbb\xbf", TEXT.as_bytes()].concat(),
             [b"\xef\xbb\xbf\xef\xbb\xbf", TEXT.as_bytes()].concat(),
             [&[0xff, 0xfe][..], &little].concat(),
             [&[0xfe, 0xff][..], &big].concat(),
-            little,
-            big,
             windows.clone().into(),
-            utf16_bytes(&windows, u16::to_le_bytes),
+            [&[0xff, 0xfe][..], &utf16_bytes(&windows, u16::to_le_bytes)].concat(),
         ];
         for (number, bytes) in saved.iter().enumerate() {
             assert_eq!(text(bytes).as_deref(), Ok(TEXT), "{number}");
@@ -147,6 +126,7 @@ mod tests {
         assert!(why(&[0; 40]).contains("power failure"));
         assert!(why(b"\x1f\x8b\x08\x00abc\xff").contains("not text"));
         assert!(why(b"name: a\0b").contains("not text"));
+        assert!(why(&utf16_bytes(TEXT, u16::to_le_bytes)).contains(SAVE_AS_UTF8));
         assert!(why(&[0xff, 0xfe, 97, 0, 98]).contains("ends in the middle of a character"));
         let broken = [&[0xff, 0xfe][..], &utf16_bytes("a\nb", u16::to_le_bytes), &[0, 0xd8, 97, 0]].concat();
         assert!(why(&broken).starts_with("line 2: "));

@@ -7,7 +7,7 @@ use std::path::Path;
 use crate::error::{Flaw, ReadError};
 use crate::{SECRET_BYTES_MAX, TEXT_BYTES_MAX, flaws};
 
-/// Reads a UTF-8 or UTF-16 file, with or without a byte-order mark, and converts line ends to `\n`.
+/// Reads a file in UTF-8, or in UTF-16 with a byte-order mark, and converts line ends to `\n`.
 ///
 /// # Errors
 /// The file cannot be read, is empty, is not text, is a web page, or is larger than [`TEXT_BYTES_MAX`].

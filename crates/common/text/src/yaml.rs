@@ -4,15 +4,19 @@
 //! expected type decides: a string is its source text, and a number or boolean may be quoted. Use [`parse`] for typed
 //! values and [`node`] for settings whose keys are looked up later.
 
-mod cost;
-mod lenient;
+mod message;
 mod node;
 
 pub use node::{Kind, Node};
-use serde::de::{DeserializeOwned, IgnoredAny};
-use yaml_serde::Deserializer;
+use serde::de::DeserializeOwned;
+use serde_saphyr::Options;
 
 use crate::{Flaw, flaws};
+
+/// Twice the depth of any settings or schema. Without optimization, the parser needs tens of kilobytes of stack a level.
+const DEPTH_MAX: usize = 24;
+/// Keys and values that aliases may repeat: far more than settings do, and read in a fraction of a second.
+const REPEATED_MAX: usize = 100_000;
 
 /// Why a text cannot be parsed. The parser's own error is not kept, because it may quote a secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -20,10 +24,7 @@ pub enum Error {
     /// The text has a mistake that copying or an editor typically causes.
     #[error(transparent)]
     Flaw(#[from] Flaw),
-    /// The text would take too long to read.
-    #[error("{0}")]
-    TooComplex(String),
-    /// The text is not YAML, or does not have the expected keys and types.
+    /// The text is not YAML, would take too long to read, or does not have the expected keys and types.
     #[error("{0}")]
     Invalid(String),
 }
@@ -49,8 +50,16 @@ pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, Error> {
 /// # Errors
 /// The cause and its line.
 pub fn parse_data<T: DeserializeOwned>(text: &str) -> Result<T, Error> {
-    check_cost(text)?;
-    T::deserialize(lenient::Lenient(Deserializer::from_str(text))).map_err(|error| explained(text, &error))
+    let mut options = options();
+    options.coerce_quoted_scalars = true;
+    options.strict_booleans = false;
+    options.allow_numeric_underscores = true;
+
+    let mut track = serde_path_to_error::Track::new();
+    let parsed = serde_saphyr::with_deserializer_from_str_with_options(text, options, |parser| {
+        T::deserialize(serde_path_to_error::Deserializer::new(parser, &mut track))
+    });
+    parsed.map_err(|error| message::explain(text, &error, &track.path()))
 }
 
 /// Parses settings into a tree that keeps the source text of each value. Resolves merge keys (`<<`).
@@ -59,93 +68,26 @@ pub fn parse_data<T: DeserializeOwned>(text: &str) -> Result<T, Error> {
 /// As [`parse`]; also for duplicate keys.
 pub fn node(text: &str) -> Result<Node, Error> {
     flaws::settings(text)?;
-    check_cost(text)?;
-    node::read(text).map_err(|error| explained(text, &error))
+    node::read(text).map_err(|error| message::explain(text, &error, &serde_path_to_error::Track::new().path()))
 }
 
-/// Rejects a text that would take far longer to read than its size suggests.
-fn check_cost(text: &str) -> Result<(), Error> {
-    cost::check_nesting(text)?;
-    match cost::has_small_expansion(text) {
-        Ok(true) => Ok(()),
-        Ok(false) => Err(Error::TooComplex(
-            "the aliases (*name) repeat too much of the file: use fewer, or write out the values".into(),
-        )),
-        Err(error) => Err(explained(text, &error)),
+/// The rules of `yaml_serde`, which writes and edits the same files.
+fn options() -> Options {
+    serde_saphyr::serde_yaml! {
+        with_snippet: false,
+        local_tags_as_maps: false,
+        alias_limits: serde_saphyr::alias_limits! { max_total_replayed_events: REPEATED_MAX },
+        // one anchor may serve many settings
+        budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false, max_depth: DEPTH_MAX },
     }
-}
-
-/// The parser's error, or a more precise cause if one is found.
-fn explained(text: &str, error: &yaml_serde::Error) -> Error {
-    let message = with_plain_type(&without_value(&error.to_string()));
-    if message.contains("more than one document") {
-        let advice = "keep only one of the parts separated by `---`";
-        return Flaw::new(None, "there is more than one document in the file", advice).into();
-    }
-    if message.contains("unknown field `<<`") {
-        return Error::Invalid(format!("{message}. Merge keys (<<) are not supported here: write out the settings"));
-    }
-    if let Some(flaw) = flaws::quoted(text) {
-        return flaw.into();
-    }
-    if yaml_serde::from_str::<IgnoredAny>(text).is_ok() {
-        // The file has no settings, probably because the path is wrong. The parser's error would contain the text,
-        // which may be a secret.
-        let no_settings = matches!(node::read(text), Ok(Node::Scalar { kind, .. }) if kind != Kind::Null);
-        return Error::Invalid(if no_settings {
-            "the file has no settings: no line has the form `key: value`".into()
-        } else {
-            message
-        });
-    }
-    if let Some(flaw) = flaws::of_yaml(text) {
-        return flaw.into();
-    }
-    let line = error.location().and_then(|place| text.lines().nth(place.line().saturating_sub(1)));
-    let value = line.and_then(|line| line.split_once(": ")).map(|(_, value)| value.trim_start());
-    match value {
-        Some(value) if value.starts_with(['@', '`', '%', '*', '&']) => {
-            Error::Invalid(format!("{message}: a value that begins with one of @ ` % * & must be in quotes"))
-        }
-        _ => Error::Invalid(message),
-    }
-}
-
-/// Removes the value that an error quotes: it may be a secret in the wrong place. The error still has its key and line.
-fn without_value(message: &str) -> String {
-    if let Some((before, rest)) = message.split_once(": string \"")
-        && let Some((_, expected)) = rest.rsplit_once("\", expected ")
-    {
-        return format!("{before}: text, expected {expected}");
-    }
-
-    // Without a space after the colon, the value becomes a part of the key.
-    if let Some((before, rest)) = message.split_once("unknown field `")
-        && let Some((field, after)) = rest.split_once("`, ")
-        && let Some(end) = field.find([':', '=', ' '])
-    {
-        return format!("{before}unknown field `{}***`, {after}", &field[..=end]);
-    }
-    message.to_owned()
-}
-
-/// Replaces Rust type names in an error by terms that users know.
-fn with_plain_type(message: &str) -> String {
-    let Some((before, expected)) = message.rsplit_once(", expected ") else { return message.to_owned() };
-    let (name, place) = expected.split_at(expected.find(" at line ").unwrap_or(expected.len()));
-    let plain = match name {
-        "u8" | "u16" | "u32" | "u64" | "usize" | "i8" | "i16" | "i32" | "i64" | "isize" => "a whole number",
-        "f32" | "f64" => "a number",
-        "a sequence" => "a list",
-        _ if name == "a map" || name.starts_with("struct ") => "settings of the form `key: value`",
-        _ => name,
-    };
-    format!("{before}, expected {plain}{place}")
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::{Duration, Instant};
+
     use serde::Deserialize;
+    use serde::de::IgnoredAny;
 
     use super::*;
 
@@ -177,7 +119,7 @@ mod tests {
             assert_eq!(found.inner.unwrap().name, text);
         }
         for (count, limit, on) in
-            [("12", "-5", "true"), ("\"12\"", "'-5'", "\"true\""), ("12.0", "-5", "yes"), ("0xc", "-5", "True")]
+            [("12", "-5", "true"), ("\"12\"", "'-5'", "\"true\""), ("+12", "-5", "yes"), ("0xc", "-5", "True")]
         {
             let text = format!("name: a\ninner: {{name: b, count: {count}, limit: {limit}, on: {on}, share: \"0.5\"}}");
             let inner = parse::<Settings>(&text).unwrap().inner.unwrap();
@@ -199,8 +141,11 @@ mod tests {
         );
         assert!(why("name: a\nwords: b").contains("expected a list at line 2"));
         assert!(why("name: a\ninner: b").contains("expected settings of the form `key: value` at line 2"));
-        assert!(why("name: a\ncount: 1.5").contains("line 2"));
-        assert!(why("name: a\non: maybe").contains("boolean"));
+        for number in ["1.5", "010"] {
+            let why = why(&format!("name: a\ninner: {{name: b, count: {number}}}"));
+            assert!(why.starts_with("inner.count: expected a whole number at line 2"), "{why}");
+        }
+        assert!(why("name: a\non: maybe").contains("true or false"));
         assert!(why("name: a\ncuont: 1").contains("unknown field `cuont`"));
         assert!(why("name: a\nname: b").contains("duplicate"));
         assert!(why("a: &a {name: x}\n<<: *a").contains("unknown field"));
@@ -265,6 +210,37 @@ mod tests {
         assert_eq!(pairs(&map[2].1), ["x=01", "y=2"]);
         assert!(node("a: 1\nb: 2\na: 3").unwrap_err().to_string().contains("duplicate key `a`"));
         assert!(node("<<: 3").is_err());
-        assert!(node(&"[".repeat(100_000)).is_err());
+    }
+
+    #[test]
+    fn deep_nesting_and_wide_aliases_are_rejected_quickly() {
+        let levels = ["[", "{a: ", "[\"]\", ", "[[], ", "[ #]\n", "[&a \"\\\"]\", ", "[!t ']',"];
+        let brackets = levels.map(|level| format!("key: {}", level.repeat(200_000 / level.len())));
+        let blocks = ["- ", "? ", "- ? "].map(|level| level.repeat(200_000 / level.len()));
+
+        let nested = (1..9).map(|n| format!("k{n}: &a{n} [{}]\n", format!("*a{},", n - 1).repeat(9)));
+        let wide = |value: String| format!("a: &a {value}\nb: [{}]", "*a,".repeat(30_000));
+        let aliases = [
+            wide(format!("[{}]", "x,".repeat(50_000))),
+            wide("x".repeat(100_000)),
+            wide(format!("0.{}", "1".repeat(100_000))),
+            format!("k0: &a0 x\n{}", nested.collect::<String>()),
+        ];
+        for text in brackets.into_iter().chain(blocks).chain(aliases) {
+            let begun = Instant::now();
+            for why in [node(&text).err(), parse_data::<IgnoredAny>(&text).err()] {
+                assert!(why.as_ref().is_some_and(|why| why.to_string().contains("too complex")), "{text:.20}: {why:?}");
+            }
+            assert!(begun.elapsed() < Duration::from_secs(60), "{text:.20}: {:?}", begun.elapsed());
+        }
+    }
+
+    #[test]
+    fn brackets_in_values_and_ordinary_aliases_are_accepted() {
+        let fields = r#"{"name": "a[", "note": "it's {", "path": ["\"[", "*&"]},"#.repeat(1000);
+        parse_data::<IgnoredAny>(&format!("[{fields}{{}}]")).unwrap();
+
+        let lines = (0..1000).map(|n| format!("k{n}: {{<<: *base, url: 'http://[::1]', b: \"[\"}} # it's [\n"));
+        node(&format!("base: &base {{region: eu-central-1, retries: 3}}\n{}", lines.collect::<String>())).unwrap();
     }
 }

@@ -79,7 +79,7 @@ mod tests {
             format!("The key begins with AGE-SECRET-KEY-1, look below.\n{key}"),
             format!("# my key {key}"),
         ];
-        let utf16: Vec<u8> = file.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let utf16: Vec<u8> = format!("\u{feff}{file}").encode_utf16().flat_map(u16::to_le_bytes).collect();
         let latin1 = [&b"Schl\xfcssel: "[..], key.as_bytes()].concat();
 
         let saved = tempfile::NamedTempFile::new().unwrap();

@@ -1,14 +1,7 @@
 //! Settings as a tree of source texts.
-//!
-//! The parser returns either the type of a value or its source text, so the input is parsed twice, first for the
-//! structure.
 
-use std::collections::BTreeSet;
-
-use serde::de::{
-    Deserialize, DeserializeSeed, Deserializer, EnumAccess, Error, IgnoredAny, MapAccess, SeqAccess, VariantAccess,
-    Visitor,
-};
+use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde_saphyr::{DuplicateKeyPolicy, MergeKeyPolicy, Spanned, Tagged};
 
 /// A YAML value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,185 +42,84 @@ impl Node {
     }
 }
 
-pub(super) fn read(text: &str) -> Result<Node, yaml_serde::Error> {
-    match yaml_serde::from_str::<Shape>(text)? {
-        Shape::Scalar(Kind::Null) => Ok(Node::Scalar { text: String::new(), kind: Kind::Null }),
-        shape => Source(&shape).deserialize(yaml_serde::Deserializer::from_str(text)),
+pub(super) fn read(text: &str) -> Result<Node, serde_saphyr::Error> {
+    let mut options = super::options();
+    options.duplicate_keys = DuplicateKeyPolicy::Error;
+    options.merge_keys = MergeKeyPolicy::Merge;
+    Ok(with_source(serde_saphyr::from_str_with_options(text, options)?, text))
+}
+
+type Located = Tagged<Spanned<Parsed>>;
+
+/// A value as the parser returns it.
+enum Parsed {
+    Text(String),
+    /// Any other scalar. The parser has converted it, so its text is that of its place in the source.
+    Converted(Kind),
+    List(Vec<Located>),
+    Map(Vec<(String, Located)>),
+}
+
+fn with_source(Tagged(spanned, tag): Located, source: &str) -> Node {
+    let node = match spanned.value {
+        Parsed::Text(text) => Node::Scalar { text, kind: Kind::Text },
+        Parsed::Converted(kind) => {
+            let span = spanned.defined.span();
+            let place = span.byte_offset().zip(span.byte_len());
+            let text = place.and_then(|(start, len)| source.get(start as usize..(start + len) as usize));
+            // as in `!!int "7"`
+            Node::Scalar { text: text.unwrap_or_default().trim_matches(['"', '\'']).to_owned(), kind }
+        }
+        Parsed::List(items) => Node::List(items.into_iter().map(|item| with_source(item, source)).collect()),
+        Parsed::Map(entries) => {
+            Node::Map(entries.into_iter().map(|(key, value)| (key, with_source(value, source))).collect())
+        }
+    };
+    match tag.as_deref().and_then(|tag| tag.strip_prefix('!')) {
+        Some(name) => Node::Tagged(name.to_owned(), Box::new(node)),
+        None => node,
     }
 }
 
-/// The structure of the tree, without the texts.
-enum Shape {
-    Scalar(Kind),
-    List(Vec<Shape>),
-    Map(Vec<Shape>),
-    Tagged(Box<Shape>),
-}
-
-impl<'de> Deserialize<'de> for Shape {
+impl<'de> Deserialize<'de> for Parsed {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_any(ShapeVisitor)
+        from.deserialize_any(ParsedVisitor)
     }
 }
 
-struct ShapeVisitor;
+struct ParsedVisitor;
 
-macro_rules! scalars {
-    ($($method:ident($kind:ty) => $found:ident,)*) => {$(
-        fn $method<E: Error>(self, _: $kind) -> Result<Shape, E> {
-            Ok(Shape::Scalar(Kind::$found))
+macro_rules! converted {
+    ($($method:ident($($kind:ty)?) => $found:ident,)*) => {$(
+        fn $method<E: Error>(self $(, _: $kind)?) -> Result<Parsed, E> {
+            Ok(Parsed::Converted(Kind::$found))
         }
     )*};
 }
 
-impl<'de> Visitor<'de> for ShapeVisitor {
-    type Value = Shape;
+impl<'de> Visitor<'de> for ParsedVisitor {
+    type Value = Parsed;
 
     fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("any value")
     }
 
-    scalars! {
+    converted! {
+        visit_unit() => Null, visit_none() => Null,
         visit_bool(bool) => Bool,
         visit_i64(i64) => Number, visit_u64(u64) => Number, visit_i128(i128) => Number, visit_u128(u128) => Number,
         visit_f64(f64) => Number,
-        visit_str(&str) => Text,
     }
 
-    fn visit_unit<E: Error>(self) -> Result<Shape, E> {
-        Ok(Shape::Scalar(Kind::Null))
+    fn visit_str<E: Error>(self, text: &str) -> Result<Parsed, E> {
+        Ok(Parsed::Text(text.to_owned()))
     }
 
-    fn visit_none<E: Error>(self) -> Result<Shape, E> {
-        Ok(Shape::Scalar(Kind::Null))
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Parsed, A::Error> {
+        std::iter::from_fn(|| list.next_element().transpose()).collect::<Result<_, _>>().map(Parsed::List)
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Shape, A::Error> {
-        let mut items = Vec::new();
-        while let Some(item) = list.next_element()? {
-            items.push(item);
-        }
-        Ok(Shape::List(items))
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Shape, A::Error> {
-        let mut values = Vec::new();
-        while let Some((IgnoredAny, value)) = map.next_entry()? {
-            values.push(value);
-        }
-        Ok(Shape::Map(values))
-    }
-
-    fn visit_enum<A: EnumAccess<'de>>(self, tagged: A) -> Result<Shape, A::Error> {
-        let (IgnoredAny, content) = tagged.variant()?;
-        Ok(Shape::Tagged(Box::new(content.newtype_variant()?)))
-    }
-}
-
-/// Reads the source texts of a value with this structure.
-struct Source<'s>(&'s Shape);
-
-impl<'de> DeserializeSeed<'de> for Source<'_> {
-    type Value = Node;
-
-    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<Node, D::Error> {
-        match self.0 {
-            Shape::Scalar(kind) => Ok(Node::Scalar { text: from.deserialize_str(TextVisitor)?, kind: *kind }),
-            Shape::List(_) => from.deserialize_seq(self),
-            Shape::Map(_) => from.deserialize_map(self),
-            Shape::Tagged(_) => from.deserialize_any(self),
-        }
-    }
-}
-
-impl<'de> Visitor<'de> for Source<'_> {
-    type Value = Node;
-
-    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("the same as before")
-    }
-
-    fn visit_enum<A: EnumAccess<'de>>(self, tagged: A) -> Result<Node, A::Error> {
-        let Shape::Tagged(shape) = self.0 else { return Err(A::Error::custom("no tag was expected")) };
-        let (tag, content) = tagged.variant()?;
-        Ok(Node::Tagged(tag, Box::new(content.newtype_variant_seed(Source(shape))?)))
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Node, A::Error> {
-        let Shape::List(shapes) = self.0 else { return Err(A::Error::custom("no list was expected")) };
-        let mut items = Vec::with_capacity(shapes.len());
-        for shape in shapes {
-            items.extend(list.next_element_seed(Source(shape))?);
-        }
-        Ok(Node::List(items))
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Node, A::Error> {
-        let Shape::Map(shapes) = self.0 else { return Err(A::Error::custom("no map was expected")) };
-        let mut entries = Vec::with_capacity(shapes.len());
-        let mut merged = Vec::new();
-        let mut known = BTreeSet::new();
-        for shape in shapes {
-            let Some(key) = map.next_key_seed(NewKey(&known))? else { break };
-            let value = map.next_value_seed(Source(shape))?;
-            known.insert(key.clone());
-            match (key.as_str(), value) {
-                ("<<", Node::Map(others)) => merged.extend(others),
-                ("<<", Node::List(maps)) => {
-                    for one in maps {
-                        let Node::Map(others) = one else { return Err(A::Error::custom(NO_MERGE)) };
-                        merged.extend(others);
-                    }
-                }
-                ("<<", _) => return Err(A::Error::custom(NO_MERGE)),
-                (_, value) => entries.push((key, value)),
-            }
-        }
-        // Keys of the map itself take precedence, then those of the first merged map.
-        for (key, value) in merged {
-            if known.insert(key.clone()) {
-                entries.push((key, value));
-            }
-        }
-        Ok(Node::Map(entries))
-    }
-}
-
-const NO_MERGE: &str = "`<<` requires a map";
-
-/// Reads a key and rejects duplicates.
-struct NewKey<'k>(&'k BTreeSet<String>);
-
-impl<'de> DeserializeSeed<'de> for NewKey<'_> {
-    type Value = String;
-
-    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<String, D::Error> {
-        from.deserialize_str(self)
-    }
-}
-
-impl<'de> Visitor<'de> for NewKey<'_> {
-    type Value = String;
-
-    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("a text as key")
-    }
-
-    fn visit_str<E: Error>(self, key: &str) -> Result<String, E> {
-        if self.0.contains(key) { Err(E::custom(format!("duplicate key `{key}`"))) } else { Ok(key.to_owned()) }
-    }
-}
-
-struct TextVisitor;
-
-impl Visitor<'_> for TextVisitor {
-    type Value = String;
-
-    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("a single value")
-    }
-
-    fn visit_str<E: Error>(self, text: &str) -> Result<String, E> {
-        Ok(text.to_owned())
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Parsed, A::Error> {
+        std::iter::from_fn(|| map.next_entry().transpose()).collect::<Result<_, _>>().map(Parsed::Map)
     }
 }
