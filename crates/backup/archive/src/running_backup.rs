@@ -1,12 +1,13 @@
 //! Whether a backup writes the archive now, and how a reader asks it for a new mark of the row log.
 
+use eyrie_catalog::limits::FORMAT;
 use eyrie_catalog::{Catalog, UnixMillis};
 use eyrie_object_storage::ids;
 
 use super::Archive;
-use crate::Result;
 use crate::limits::WRITER_QUIET;
 use crate::unguarded::catalog::{is_dead, is_guest};
+use crate::{Error, ErrorKind, Result};
 
 /// The folder of all requests to the writer.
 pub const FOLDER: &str = "requests/";
@@ -29,6 +30,18 @@ pub fn is_renewal(file: &str) -> bool {
 /// Whether an agent or a `tail` writes the archive, so that `take` would be refused.
 pub fn is_backup_running(catalog: &Catalog) -> bool {
     is_active(catalog) && !is_guest(catalog.writer())
+}
+
+/// The refusal to write beside a backup that runs on an archive of an earlier format. That backup is of an earlier
+/// release, since this one would have migrated the archive.
+pub fn refuse_migration(catalog: &Catalog) -> Error {
+    let cause = format!(
+        "the running backup {} is an earlier release of eyrie, and keeps the archive in format {}. This command would \
+         migrate to format {FORMAT}, which that backup may be unable to continue",
+        catalog.writer(),
+        catalog.format()
+    );
+    Error::new(ErrorKind::WriterActive, cause).advise("upgrade or stop the running backup, then run this command again")
 }
 
 /// Whether the archive's writer has written recently, and is not known to have ended.

@@ -119,7 +119,15 @@ impl Setup {
     /// # Errors
     /// A newer version has written it.
     pub fn config(&self) -> Result<Config> {
-        Config::parse(&self.backup).map_err(|error| error.context("the configuration in the archive"))
+        // releases up to 0.4.0 had the setting `archive.format`
+        let without_format = || {
+            eyrie_text::yaml::node(&self.backup).ok()?;
+            let mut settings: yaml_serde::Value = yaml_serde::from_str(&self.backup).ok()?;
+            settings.get_mut("archive")?.as_mapping_mut()?.remove("format")?;
+            yaml_serde::to_string(&settings).ok()
+        };
+        Config::parse(without_format().as_ref().unwrap_or(&self.backup))
+            .map_err(|error| error.context("the configuration in the archive"))
     }
 
     /// A configuration for a restore to where Milvus was, with the archive and the pin of `given`. Its secrets come from
@@ -336,6 +344,14 @@ mod tests {
     use eyrie_object_storage::bucket::Secret;
 
     use super::*;
+
+    #[test]
+    fn archived_settings_that_chose_a_format_are_read() {
+        let text = "source: {endpoints: [a], user: root, password: !env P}\narchive: {url: 'memory:', region: '0012'}";
+        let backup = text.replace("region", "format: 2, region");
+        assert!(Config::parse(&backup).unwrap_err().to_string().contains("`format`"));
+        assert_eq!(Setup { backup, ..Setup::default() }.config().unwrap(), Config::parse(text).unwrap());
+    }
 
     #[test]
     fn no_secret_in_an_address_is_archived() {

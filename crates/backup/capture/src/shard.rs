@@ -32,7 +32,7 @@ impl BackupJob {
             return Err(invalid("--shard copies a share of Milvus's objects, but Milvus's bucket is not set")
                 .advise("set `milvus.bucket`, or pass --bucket ADDRESS"));
         };
-        let (references, index, format) = tokio::select! {
+        let (references, index) = tokio::select! {
             begun = self.begin_shard(options) => begun?,
             () = &mut stop => return Ok(ShardSummary::default()),
         };
@@ -43,28 +43,23 @@ impl BackupJob {
             archive: &unguarded::open_for_writer(self.bucket(), options),
             seal_to: &self.seal_to,
             pack_from: self.config.milvus.as_ref().and_then(|section| section.pack_from).unwrap_or(PACK_FROM_DEFAULT),
-            format,
             reporter: &self.reporter,
         };
         job.run(references, index, &mut stop).await
     }
 
-    /// Checks the settings as a backup does. Returns what Milvus references, what an interrupted backup has recorded,
-    /// and the format that the archive has or will have.
-    async fn begin_shard(&self, options: &OpenOptions) -> Result<(Vec<References>, Index, u32)> {
-        let mut format = self.config.archive.format.unwrap_or(eyrie_catalog::limits::FORMAT);
+    /// Checks the settings as a backup does. Returns what Milvus references, and what an interrupted backup has
+    /// recorded.
+    async fn begin_shard(&self, options: &OpenOptions) -> Result<(Vec<References>, Index)> {
         let index =
             if let Some(catalog) = shards::check_archive(&unguarded::open_for_writer(self.bucket(), options)).await? {
                 check_encryption(self, &catalog)?;
                 keys::check_recipients(self.bucket(), &catalog, &self.seal_to, &self.reporter).await?;
-                format = catalog.format();
                 read_index(self.bucket(), &catalog).await?
-            } else if self.config.archive.format == Some(1) {
-                return Err(invalid("--shard needs an archive of format 2 or later").advise("remove `archive.format`"));
             } else {
                 Index::new()
             };
         check_encryption_of_shards(self).await?;
-        Ok((first_full(self).await?.milvus.kept, index, format))
+        Ok((first_full(self).await?.milvus.kept, index))
     }
 }

@@ -13,26 +13,17 @@ use strum::VariantNames;
 
 use crate::{
     Error, ErrorKind,
-    ids::{Revision, Sha256, UnixMillis},
+    ids::Sha256,
     limits::{FORMAT, RECORD_BYTES_MAX},
-    record::{Progress, Record, RecordBody},
+    record::{Record, RecordBody},
 };
-
-/// An event that every release accepts at any time, and that claims nothing.
-const NO_PROGRESS: Progress = Progress { revision: Revision(0), mirrored_to: None, up_to_date_ms: Some(UnixMillis(0)) };
 
 /// Encodes a record.
 ///
 /// # Errors
 /// [`ErrorKind::Damaged`] if the record exceeds [`RECORD_BYTES_MAX`].
 pub fn encode_record(record: &Record) -> Result<Vec<u8>, Error> {
-    let bytes = match &record.what {
-        note @ (RecordBody::Unnamed(_) | RecordBody::SegmentFault(_) | RecordBody::WriteCheck(_)) => {
-            let record = Record { what: RecordBody::Progress(NO_PROGRESS), ..record.clone() };
-            frame("record", &NoteRecord { record, note })
-        }
-        _ => frame("record", record),
-    };
+    let bytes = frame("record", record);
     if bytes.len() > RECORD_BYTES_MAX {
         return Err(too_long(bytes.len()));
     }
@@ -90,15 +81,8 @@ struct Version {
 #[derive(Deserialize)]
 struct Peek {
     what: BTreeMap<String, IgnoredAny>,
+    /// Takes the place of `what`: releases up to 0.4.0 have stored findings about Milvus in this way.
     note: Option<serde_json::Value>,
-}
-
-/// The stored form of a finding about Milvus. A backup records one unasked, so earlier releases must be able to skip it.
-#[derive(Serialize)]
-struct NoteRecord<'a> {
-    #[serde(flatten)]
-    record: Record,
-    note: &'a RecordBody,
 }
 
 fn newer_version(json: &[u8]) -> Result<(), Error> {

@@ -1,7 +1,7 @@
 //! The object index: which objects are mirrored. It is stored in several files, each with sorted lines.
 //!
 //! ```text
-//! {"index":1}
+//! {"index":3}
 //! {"mirrored":{"source":…,"len":…,"sha256":…,"stored":{…},"lived_ms":…,"uses":[{"timeline":1,"from":4711}]}}
 //! {"used":{"source":…,"timeline":…,"from":…}}        referenced again, by another timeline or after a pause
 //! {"released":{"source":…,"timeline":…,"to":…}}      the last revision that references it
@@ -27,10 +27,10 @@ pub use self::parts::{Part, PartList, split_into_parts};
 pub use self::proof::Proof;
 pub use self::table::{Index, apply_line};
 use crate::ids::{LivedMillis, Revision, Sha256, SourcePath, TimelineId};
-use crate::limits::{FIRST_INDEX_FORMAT, INDEX_FORMAT, VERSIONED_INDEX_FORMAT};
+use crate::limits::INDEX_FORMAT;
 use crate::names::{self, Version};
 use crate::record::Stored;
-use crate::{Error, ErrorKind, FileHash, HashKind};
+use crate::{Error, ErrorKind, FileHash};
 
 /// A mirrored object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,9 +45,6 @@ pub struct Entry {
     /// SHA-256 of the same, beside a BLAKE3, from release 0.3 and from a rebuild of the index. No content is verified with it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub content_sha256: Option<Sha256>,
-    /// CRC-32C of the same, for earlier releases. Absent for small objects, beside a BLAKE3, and from some writers.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub crc32c: Option<u32>,
     /// Hashes of the blocks of the same, to verify a part of it. Absent for small objects, and from some writers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocks: Option<Blocks>,
@@ -109,7 +106,7 @@ pub enum Line {
 }
 
 impl Line {
-    /// Gives the newest version of an object a new proof. Older readers refuse a new kind of line, so this one ends a
+    /// Gives the newest version of an object a new proof. The format has no kind of line for that, so this one ends a
     /// use in timeline 0, which does not exist.
     pub fn proven(source: SourcePath, proof: Proof) -> Self {
         Self::Released { source, timeline: TimelineId(0), to: Revision(0), proof: Some(proof) }
@@ -120,24 +117,6 @@ impl Line {
         match self {
             Self::Mirrored(entry) => &entry.source,
             Self::Used { source, .. } | Self::Released { source, .. } | Self::Removed { source, .. } => source,
-        }
-    }
-
-    /// The lowest format of an index file that may have it.
-    fn format(&self) -> u32 {
-        let (hash, stored) = match self {
-            Self::Mirrored(entry) => (entry.hash, &entry.stored),
-            Self::Removed { stored: Some(stored), .. } => (stored.hash, stored),
-            Self::Removed { stored: None, .. } | Self::Used { .. } | Self::Released { .. } => {
-                return FIRST_INDEX_FORMAT;
-            }
-        };
-        if hash.kind() == HashKind::Blake3 {
-            INDEX_FORMAT
-        } else if names::object_version(&stored.path).is_some() {
-            VERSIONED_INDEX_FORMAT
-        } else {
-            FIRST_INDEX_FORMAT
         }
     }
 }
@@ -152,13 +131,11 @@ struct Header {
     index: u32,
 }
 
-/// Encodes sorted lines as one index file, in small portions. `lines` is called twice.
-pub fn encode_sorted<L: Borrow<Line>, I: Iterator<Item = L>>(lines: impl Fn() -> I) -> impl Iterator<Item = Vec<u8>> {
-    let index = lines().map(|line| Line::format(line.borrow())).max().unwrap_or(FIRST_INDEX_FORMAT);
+/// Encodes sorted lines as one index file, in small portions.
+pub fn encode_sorted<L: Borrow<Line>>(mut lines: impl Iterator<Item = L>) -> impl Iterator<Item = Vec<u8>> {
     let mut header = Vec::new();
-    write_line(&mut header, &Header { index });
+    write_line(&mut header, &Header { index: INDEX_FORMAT });
 
-    let mut lines = lines();
     let portions = std::iter::from_fn(move || {
         let mut portion = Vec::new();
         while portion.len() < PORTION_LEN
@@ -175,7 +152,7 @@ pub fn encode_sorted<L: Borrow<Line>, I: Iterator<Item = L>>(lines: impl Fn() ->
 pub fn encode_piece(lines: &[Line]) -> Vec<u8> {
     let mut sorted: Vec<&Line> = lines.iter().collect();
     sorted.sort_by_key(|line| line.source());
-    encode_sorted(|| sorted.iter().copied()).collect::<Vec<_>>().concat()
+    encode_sorted(sorted.into_iter()).collect::<Vec<_>>().concat()
 }
 
 /// Decodes the lines of an index file.

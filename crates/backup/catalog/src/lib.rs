@@ -48,7 +48,7 @@ pub use self::{
     catalog::{Catalog, Damage, Draft, Fault, Reading, Start, Timeline},
     encryption::KeysNeeded,
     error::{Error, ErrorKind},
-    hash::{allows_hash_kind, choose_hash_kind},
+    hash::choose_hash_kind,
     ids::{ArchiveId, LivedMillis, Revision, Seq, Sha256, SourcePath, StoredPath, TimelineId, UnixMillis, WriterId},
     index::{Entry, Index, Line, ReferencedRange},
     installations::{Archived, Installation, Installations},

@@ -2,26 +2,14 @@
 
 use crate::ids::LivedMillis;
 
-/// Format of new archives, and the newest one that this version reads. Records with a newer format are rejected.
+/// The format of an archive that this version writes, and the newest one that it reads.
 pub const FORMAT: u32 = 3;
 
-/// The first format of an archive in which objects may have BLAKE3 hashes.
-pub const BLAKE3_FORMAT: u32 = 3;
-
-/// Smallest object that gets them. For a smaller one, SHA-256 takes less time than the request.
-pub const BLAKE3_LEN_MIN: u64 = 256 << 10;
-
-/// The first format of an archive that has receipts of shards.
-pub const FIRST_RECEIPT_FORMAT: u32 = 2;
-
-/// Format of index files with a BLAKE3 hash, and the newest one that this version reads.
+/// The same for index files.
 pub const INDEX_FORMAT: u32 = 3;
 
-/// Format of other index files in which a path has several versions.
-pub const VERSIONED_INDEX_FORMAT: u32 = 2;
-
-/// Format of all other index files, which the first release can read.
-pub const FIRST_INDEX_FORMAT: u32 = 1;
+/// Smallest object that gets BLAKE3 hashes. For a smaller one, SHA-256 takes less time than the request.
+pub const BLAKE3_LEN_MIN: u64 = 256 << 10;
 
 /// Lines in one part of a large index file: less than a megabyte, which is what the search for one object reads.
 pub const INDEX_PART_LINES: usize = 8192;

@@ -27,8 +27,7 @@ impl Catalog {
     pub fn index_merge_start(&self) -> Option<Seq> {
         let is_damaged = self.pieces.values().any(|piece| self.is_damaged(&piece.stored.path));
         let mut later: u64 = self.pieces.values().map(Piece::weight).sum();
-        if !self.is_format_2() || is_damaged || self.lost_records().next().is_some() || later < INDEX_WHOLE_MERGE_BYTES
-        {
+        if is_damaged || self.lost_records().next().is_some() || later < INDEX_WHOLE_MERGE_BYTES {
             return None;
         }
         let position = self.pieces.values().position(|piece| {

@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use crate::catalog::Catalog;
 use crate::ids::{Sha256, StoredPath};
 use crate::index::Entry;
-use crate::limits::{BLAKE3_FORMAT, FIRST_RECEIPT_FORMAT};
+use crate::limits::FORMAT;
 use crate::shard::Shard;
 use crate::verify::file_of;
-use crate::{Error, allows_hash_kind, codec, names};
+use crate::{Error, codec, names};
 
 /// How the names of receipts begin.
 const PREFIX: &str = "shards/take-";
@@ -62,9 +62,7 @@ pub struct ReceiptName {
 impl Receipt {
     /// The receipt's file, before compression.
     pub fn encode(&self) -> Vec<u8> {
-        let is_readable = |copy: &ShardCopy| allows_hash_kind(FIRST_RECEIPT_FORMAT, copy.entry.hash.kind());
-        let format = if self.copies.iter().all(is_readable) { FIRST_RECEIPT_FORMAT } else { BLAKE3_FORMAT };
-        codec::encode_state(format, self)
+        codec::encode_state(FORMAT, self)
     }
 
     /// Decodes a file.

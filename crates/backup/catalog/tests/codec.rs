@@ -366,7 +366,7 @@ proptest! {
 }
 
 #[test]
-fn a_finding_is_stored_in_a_record_that_the_first_release_knows() {
+fn a_finding_that_was_stored_as_a_note_is_read() {
     let store = |note: &str| {
         let head = r#""v":1,"seq":2,"prev":null,"checkpoint":null,"archive":"a","timeline":1,"writer":"w","at_ms":5"#;
         let what = r#"{"progress":{"revision":0,"mirrored_to":null,"up_to_date_ms":0}}"#;
@@ -382,8 +382,10 @@ fn a_finding_is_stored_in_a_record_that_the_first_release_knows() {
             r#""revision":7,"at":"7"},"missing":[{"collection":{"id":1,"name":"birds"},"inserts":5,"deletes":0}]}}"#
         ),
     ] {
-        let stored = store(note);
-        assert_eq!(encode_record(&decode_record(&stored).unwrap()).unwrap(), stored, "{note}");
+        let record = decode_record(&store(note)).unwrap();
+        let written = String::from_utf8(encode_record(&record).unwrap()).unwrap();
+        assert!(written.contains(&format!(r#""what":{note}}},"sha256""#)), "{written}");
+        assert_eq!(decode_record(written.as_bytes()).unwrap(), record);
     }
     assert!(matches!(decode_record(&store(r#"{"later":{}}"#)).unwrap().what, RecordBody::Progress(_)));
 }

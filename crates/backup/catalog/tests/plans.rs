@@ -228,22 +228,13 @@ fn a_path_that_is_written_again_keeps_each_content_for_its_revisions() {
 fn a_piece_of_the_second_format_stays_readable() {
     let lines: Vec<Line> = rewritten().into_iter().map(Line::Mirrored).collect();
     let kept = include_bytes!("fixtures/index-v2.jsonl");
-    assert_eq!(String::from_utf8(encode_piece(&lines)).unwrap(), String::from_utf8(kept.to_vec()).unwrap());
+    let migrated = String::from_utf8(kept.to_vec()).unwrap().replace(r#"{"index":2}"#, r#"{"index":3}"#);
+    assert_eq!(String::from_utf8(encode_piece(&lines)).unwrap(), migrated);
     assert_eq!(decode_piece(kept).unwrap(), lines);
 }
 
 #[test]
-fn only_a_piece_with_several_contents_of_a_path_is_of_the_new_format() {
-    let header = |entries: &[Entry]| {
-        let lines: Vec<Line> = entries.iter().cloned().map(Line::Mirrored).collect();
-        String::from_utf8(encode_piece(&lines)).unwrap().lines().next().unwrap().to_owned()
-    };
-    assert_eq!(header(&rewritten()[..1]), r#"{"index":1}"#);
-    assert_eq!(header(&rewritten()), r#"{"index":2}"#);
-}
-
-#[test]
-fn a_blake3_is_stored_under_its_own_name_and_raises_the_format_of_its_index_file() {
+fn a_blake3_is_stored_under_its_own_name() {
     let old = entry("files/a", 1, &[]);
     let hash = eyrie_catalog::HashKind::Blake3.of(b"content");
     let mut new = entry("files/b", 1, &[]);
@@ -295,7 +286,7 @@ fn a_piece_that_is_not_what_was_written_is_refused() {
     assert_eq!(decode_piece(&good).unwrap().len(), 2);
     let text = String::from_utf8(good).unwrap();
     let refused = |text: &str| decode_piece(text.as_bytes()).unwrap_err().to_string();
-    assert_says!(refused(&text.replace("{\"index\":1}", "{\"index\":4}")), "newer_version");
+    assert_says!(refused(&text.replace("{\"index\":3}", "{\"index\":4}")), "newer_version");
     assert_says!(refused(text.trim_end()), "file_is_cut");
     assert_says!(refused(&text.replace("files/b", "../../etc/passwd")), "bad_source_path");
     assert_says!(

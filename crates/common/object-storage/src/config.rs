@@ -87,9 +87,6 @@ pub struct BucketConfig {
     /// The key of `server-side-encryption: kms`; default: the object store's default key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kms_key: Option<String>,
-    /// The format in which an archive is created here; default: the newest. Only for the bucket of an archive.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub format: Option<u32>,
     /// Large files of a folder are read without the page cache. For callers with a cache of their own; not a setting.
     #[serde(skip)]
     pub bypass_page_cache: bool,
@@ -192,7 +189,6 @@ impl BucketConfig {
             storage_class: None,
             server_side_encryption: None,
             kms_key: None,
-            format: None,
             bypass_page_cache: false,
             inherits_readers: false,
             as_of: None,

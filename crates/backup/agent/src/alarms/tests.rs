@@ -125,6 +125,12 @@ fn cause_of(kind: AlarmKind) -> Facts {
     match kind {
         AlarmKind::ArchiveEmptied => Facts { archive_failure: Some(Finding::ArchiveEmptied("x".into())), ..healthy() },
         AlarmKind::MilvusMoved => Facts { milvus_move: Some("x".into()), ..healthy() },
+        AlarmKind::NotLocked => Facts {
+            lock_faults: crate::assessment::judge_lock(eyrie_object_storage::bucket::LockEvidence::NotLocked, None)
+                .into_iter()
+                .collect(),
+            ..healthy()
+        },
         AlarmKind::ArchiveUnreachable => {
             Facts { archive_failure: Some(Finding::ArchiveUnreadable("x".into())), ..healthy() }
         }
@@ -199,7 +205,7 @@ fn cause_of(kind: AlarmKind) -> Facts {
             Facts { flush_trouble: Some(Trouble { collections, failure }), ..healthy() }
         }
         AlarmKind::QueueNotArchived => with_protection(|known| {
-            known.row_log = Some(RowProtection { until_ms: None, is_unverified: false, gap: Some(RowGap::Missing) });
+            known.row_log = Some(RowProtection { until_ms: None, gap: Some(RowGap::Missing) });
         }),
         AlarmKind::RowsBehind => with_unflushed(16 * MINUTE),
         AlarmKind::LogicalIncomplete => with_job(Job::Logical, JobResult::Damaged, false),

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use eyrie_archive::config::{Config, MilvusSection, QueueConfig};
+use eyrie_archive::config::{Config, MilvusSection};
 use eyrie_archive::traces::find_use;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_capture::QueueRetention;
@@ -14,7 +14,7 @@ use eyrie_source::etcd::Source;
 
 use super::untested::warn_of_parts;
 use super::{Checks, Findings};
-use crate::assessment::{SharedPlace, is_same_server};
+use crate::assessment::{SharedPlace, advise_on_lock, describe_lock_fault, is_same_server, judge_lock};
 use crate::limits::INIT_CONNECTION_LIMIT;
 use crate::{Followed, locate, send_test_notice};
 
@@ -100,6 +100,9 @@ pub async fn run_checks(config: &Config, checks: Checks) -> Result<Findings> {
         check_notices(config).await?;
     }
     prepare_archive(&archive, is_missing, &mut findings).await?;
+    if config.archive.object_lock.is_some() {
+        check_lock(&archive, &mut findings).await?;
+    }
     Ok(findings)
 }
 
@@ -111,6 +114,25 @@ async fn prepare_archive(archive: &Bucket, is_missing: bool, findings: &mut Find
     }
     if !findings.has_backups {
         archive.is_conditional().await.map_err(|error| Error::from(error).context("the archive cannot be written"))?;
+    }
+    Ok(())
+}
+
+/// Refuses a server that ignores Object Lock.
+async fn check_lock(archive: &Bucket, findings: &mut Findings) -> Result<()> {
+    let tested =
+        archive.test_lock().await.map_err(|error| Error::from(error).context("Object Lock cannot be tested"))?;
+    match judge_lock(tested, None) {
+        None => {}
+        Some(fault) if fault.unreadable.is_some() => {
+            findings.warnings.push(format!("{}; {}", describe_lock_fault(&fault), advise_on_lock(&fault)));
+        }
+        Some(_) => {
+            return Err(wrong(
+                format!("{} ignores Object Lock: a test file that was written with a lock has none", name(archive)),
+                "use another server for the archive, or remove the setting `object-lock` (docs/buckets.md)",
+            ));
+        }
     }
     Ok(())
 }
@@ -228,21 +250,12 @@ async fn check_objects(milvus: &MilvusSection) -> Result<Bucket> {
 }
 
 async fn check_queue(config: &Config, findings: &mut Findings) -> Result<()> {
-    let queue = config.milvus.as_ref().and_then(|milvus| milvus.queue.as_ref());
-    let retention = match QueueRetention::read(config).await {
-        Ok(retention) => retention,
-        // Release 0.2.0 protects a Milvus on Pulsar without its queue, so the same command must not begin to fail.
-        Err(error) if matches!(queue, Some(QueueConfig::Pulsar(_))) => {
-            findings.unreadable_queue = Some(error.cause);
-            None
-        }
-        Err(error) => {
-            return Err(wrong(
-                format!("Milvus's message queue cannot be read: {}", error.cause),
-                "fix the cause, or add --no-queue to archive only the rows that Milvus has flushed",
-            ));
-        }
-    };
+    let retention = QueueRetention::read(config).await.map_err(|error| {
+        wrong(
+            format!("Milvus's message queue cannot be read: {}", error.cause),
+            "fix the cause, or add --no-queue to archive only the rows that Milvus has flushed",
+        )
+    })?;
     match retention {
         Some(risky) if risky.is_risky() => findings.warnings.push(format!("{}; {}", risky.describe(), risky.advise())),
         other => findings.retention = other.as_ref().map(QueueRetention::describe),

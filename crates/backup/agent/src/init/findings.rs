@@ -46,9 +46,6 @@ pub struct Findings {
     /// The settings, as `NAME=VALUE`, because of which the checks have ended early.
     #[serde(default)]
     pub other_names: Vec<String>,
-    /// Why Pulsar cannot be read. A new agent then goes without it.
-    #[serde(default)]
-    pub unreadable_queue: Option<String>,
     /// What Milvus's API has said; `None` if it was not asked.
     #[serde(default)]
     pub api: Option<ApiState>,

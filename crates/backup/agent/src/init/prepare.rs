@@ -229,7 +229,6 @@ fn prepare_with(request: &InitRequest, frontend: &dyn Frontend, assignments: &[S
         request.keys.choose(given, &installed, &findings.recipients)?
     };
 
-    draft.milvus.queue_obstacle = draft.milvus.queue_obstacle.take().or_else(|| findings.unreadable_queue.clone());
     draft.has_backups = findings.has_backups;
     let (fresh, edits) = draft.write(&keys);
     let (files, record) = if keeps_files {

@@ -38,7 +38,6 @@ pub(crate) fn entry(
         len: plain.len,
         hash: plain.sha256.into(),
         content_sha256: None,
-        crc32c: None,
         blocks: None,
         stored,
         lived_ms,

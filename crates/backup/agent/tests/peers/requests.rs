@@ -27,7 +27,7 @@ const CLOCK: &str = "by-dev/kv/gid/timestamp";
 async fn a_segment_costs_one_put_while_changes_arrive() {
     let mut etcd = Etcd::start().await;
     let archive = Bucket::memory();
-    let (tail, calls) = start_tail(&etcd, &archive, None).await;
+    let (tail, calls) = start_tail(&etcd, &archive).await;
     let segments = change_ten_times(&mut etcd, &archive, &calls).await;
     let files = puts(&calls, "tail/");
     assert!(files < segments && files >= FILES_AFTER_PAUSE as usize, "{files} files for {segments} segments");
@@ -41,7 +41,7 @@ async fn a_segment_costs_one_put_while_changes_arrive() {
 
     tail.abort();
     let _ = tail.await;
-    let _tail = start_tail(&etcd, &archive, None).await;
+    let _tail = start_tail(&etcd, &archive).await;
     let began = Instant::now();
     while count_inline(&must_be_whole(&archive).await) > 0 {
         assert!(began.elapsed() < Duration::from_secs(60), "inline segments have no files");
@@ -51,23 +51,12 @@ async fn a_segment_costs_one_put_while_changes_arrive() {
     assert!(copier.copy(&Reporter::none()).await.unwrap().unusable.is_empty());
 }
 
-#[tokio::test]
-async fn format_1_has_a_file_for_each_segment() {
-    let mut etcd = Etcd::start().await;
-    let archive = Bucket::memory();
-    let (_tail, calls) = start_tail(&etcd, &archive, Some(1)).await;
-    let segments = change_ten_times(&mut etcd, &archive, &calls).await;
-    let catalog = must_be_whole(&archive).await;
-    assert!(puts(&calls, "tail/") >= segments);
-    assert_eq!((catalog.format(), count_inline(&catalog)), (1, 0));
-}
-
 /// Ten times as fast as a real Milvus and the default settings.
 #[tokio::test]
 async fn an_idle_milvus_costs_few_puts_and_loses_no_revision() {
     let mut etcd = Etcd::start().await;
     let archive = Bucket::memory();
-    let (_tail, calls) = start_tail(&etcd, &archive, None).await;
+    let (_tail, calls) = start_tail(&etcd, &archive).await;
     let mut run_clock = async |ticks: u32| {
         for tick in 0..ticks {
             etcd.put(CLOCK, tick.to_string()).await;
@@ -141,11 +130,10 @@ fn change(key: &'static str, secs: u64) -> RevisionChanges {
 
 type Tail = JoinHandle<eyrie_archive::Result<RunSummary>>;
 
-async fn start_tail(etcd: &Etcd, archive: &Bucket, format: Option<u32>) -> (Tail, FaultInjector) {
+async fn start_tail(etcd: &Etcd, archive: &Bucket) -> (Tail, FaultInjector) {
     let (counted, calls) = FaultInjector::over(archive);
     let mut job = backup(etcd, None, &counted).await;
     job.config.tail = TailSection { segment_age_ms: 100, idle_age_ms: IDLE_AGE_MS / 10, ..TailSection::default() };
-    job.config.archive.format = format;
     let tail =
         tokio::spawn(async move { job.run(Until::Stopped, &OpenOptions::default(), std::future::pending()).await });
     wait_for(archive, 1).await;

@@ -30,7 +30,6 @@ archive:
   region: eu-central-1
   parallel: 16
   bytes-per-sec: 200000000
-  format: 3                 # format of a new archive; for earlier releases of Eyrie, set 1 or 2
 append-only: false          # true: the backup deletes nothing
 
 recipients:                 # public keys; without any, the archive is not encrypted

@@ -205,7 +205,6 @@ impl Config {
         if self.tail.idle_age_ms > IDLE_AGE_MAX_MS {
             return Err(invalid(format!("`tail.idle-age-ms` must be at most {IDLE_AGE_MAX_MS}")));
         }
-        self.check_format()?;
         let ConsoleSection { cert_file, key_file, .. } = &self.console;
         check_pair(["console.cert-file", "console.key-file"], [cert_file.is_some(), key_file.is_some()])?;
         self.milvus.iter().try_for_each(MilvusSection::check)?;
@@ -220,18 +219,6 @@ impl Config {
             return Err(invalid("`agent.heal` needs the private key of the archive in `agent.drill-identity`"));
         }
         self.agent.check()
-    }
-
-    fn check_format(&self) -> Result<()> {
-        if self.archive.format.is_some_and(|format| !(1..=eyrie_catalog::limits::FORMAT).contains(&format)) {
-            return Err(invalid("`archive.format` must be 1, 2 or 3"));
-        }
-        let replicas = self.replicas.iter().map(|replica| &replica.archive);
-        let mut others = replicas.chain(self.milvus.iter().map(|milvus| &milvus.bucket));
-        if others.any(|bucket| bucket.format.is_some()) {
-            return Err(invalid("only `archive` has the setting `format`; replicas follow the archive's format"));
-        }
-        Ok(())
     }
 
     /// How long changes of Milvus's clock and checkpoints may wait. It stays well below the limits for the backup's lag.

@@ -23,8 +23,6 @@ pub enum Remedy {
     TakeSnapshot,
     /// Choose among the points that can be restored.
     ChooseListedPoint,
-    /// Move the archive to the newest format.
-    Migrate,
 
     /// Some collections lack objects: restore the others to their newest point, or all to the last complete one.
     RestoreAroundGap { is_bucket_used: bool },
@@ -118,7 +116,6 @@ impl Remedy {
             Self::ChooseListedPoint => {
                 advice!("choose a point in time that `{}` shows as recoverable", command!("list"))
             }
-            Self::Migrate => advice!("run `{}` first", command!("migrate")),
             _ => return None,
         })
     }

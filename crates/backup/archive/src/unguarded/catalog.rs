@@ -15,7 +15,8 @@ mod reading;
 use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_catalog::record::{Opened, WriterTookOver};
+use eyrie_catalog::limits::FORMAT;
+use eyrie_catalog::record::{Migrated, Opened, WriterTookOver};
 use eyrie_catalog::{ArchiveId, Catalog, Damage, Link, Policy, Reading, RecordBody, StoredPath, UnixMillis, WriterId};
 use eyrie_object_storage::bucket::{Bucket, Created};
 use eyrie_object_storage::ids;
@@ -42,8 +43,6 @@ pub struct OpenOptions {
     pub accept_damage: bool,
     /// Fail if there is no archive instead of creating one.
     pub must_exist: bool,
-    /// The format of an archive that is created; default: the newest.
-    pub format: Option<u32>,
     /// File outside the archive that stores the newest known record.
     pub pin: Option<PinFile>,
 }
@@ -56,7 +55,7 @@ impl OpenOptions {
     }
 }
 
-/// The only writer of an archive.
+/// The only writer of an archive. It writes the newest format, and migrates an older archive when it takes over.
 #[derive(Debug)]
 pub struct Writer {
     bucket: Bucket,
@@ -143,6 +142,9 @@ impl Writer {
         if damaged {
             writer.checkpoint().await?;
         }
+        if writer.catalog.needs_migration() {
+            writer.append(RecordBody::Migrated(Migrated { format: FORMAT })).await?;
+        }
         writer.keep_pin(damaged);
         Ok(writer)
     }
@@ -204,8 +206,7 @@ impl Writer {
 
     async fn create(bucket: &Bucket, opened: &Opened, me: WriterId, options: &OpenOptions) -> Result<Self> {
         let archive = ArchiveId::new(ids::random_hex(16)).expect("hex digits are a valid archive id");
-        let format = options.format.unwrap_or(eyrie_catalog::limits::FORMAT);
-        let draft = Catalog::open_in_format(format, archive, me.clone(), UnixMillis::now(), opened.clone())?;
+        let draft = Catalog::open(archive, me.clone(), UnixMillis::now(), opened.clone())?;
         match bucket.create(draft.name().as_str(), draft.bytes().to_vec()).await? {
             Created::New | Created::Same => {
                 let mut writer = Self::new(bucket, Catalog::begin(draft)?, me, options);
@@ -343,7 +344,9 @@ impl Writer {
                 continue;
             }
 
-            if self.try_write(what.clone()).await? {
+            // a guest may have migrated the archive meanwhile
+            let is_done = matches!(what, RecordBody::Migrated(_)) && !self.catalog.needs_migration();
+            if is_done || self.try_write(what.clone()).await? {
                 return Ok(());
             }
             self.follow_guest().await?;

@@ -87,7 +87,7 @@ pub async fn repair(archive: &Archive) -> Result<()> {
 #[boxed]
 pub(crate) async fn reconcile(writer: &mut Writer) -> Result<()> {
     let catalog = writer.catalog();
-    if !catalog.is_format_2() || catalog.sealed_to().is_empty() {
+    if catalog.sealed_to().is_empty() {
         return Ok(());
     }
     let keys = key_rings::read_state(writer.bucket(), catalog).await?;
@@ -108,7 +108,7 @@ pub(crate) async fn check_recipients(
     recipients: &Recipients,
     reporter: &Reporter,
 ) -> Result<()> {
-    if !catalog.is_format_2() || recipients.is_empty() {
+    if recipients.is_empty() {
         return Ok(());
     }
     let keys = key_rings::read_state(bucket, catalog).await?;

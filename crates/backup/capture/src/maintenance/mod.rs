@@ -5,7 +5,7 @@
 //! expire        executes a plan of retention; `forget` deletes on request
 //! replica       copies the archive, in rounds
 //! locks  keys   extend Object Lock; add and remove recipients
-//! migrate       changes the format; `lost_catalog` rebuilds the catalog
+//! lost_catalog  rebuilds the catalog
 //! requests      how a command gets its record written by a running backup
 //! ```
 //! Only one process writes records. A job of the agent sends its records to the tail, and another process leaves a request in
@@ -18,7 +18,6 @@ mod index_changes;
 pub mod keys;
 pub mod locks;
 pub mod lost_catalog;
-pub mod migrate;
 mod packs;
 pub mod repair;
 pub mod repair_from;

@@ -60,8 +60,6 @@ pub(super) struct Copier {
     pub(super) from: Bucket,
     pub(super) to: Bucket,
     pub(super) seal_to: Recipients,
-    /// The format of the archive, which decides the hashes of new objects.
-    pub(super) format: u32,
     /// Whether every copy gets a name of its own, since a replaced writer may still delete files.
     pub(super) avoids_plain_names: bool,
     /// Where the source has the one object that is copied, if that is not under its name.
@@ -70,8 +68,8 @@ pub(super) struct Copier {
 
 impl Copier {
     /// A copier that gives every copy a name of its own.
-    pub(super) fn new(from: Bucket, to: Bucket, seal_to: Recipients, format: u32) -> Self {
-        Self { from, to, seal_to, format, avoids_plain_names: true, real_path: None }
+    pub(super) fn new(from: Bucket, to: Bucket, seal_to: Recipients) -> Self {
+        Self { from, to, seal_to, avoids_plain_names: true, real_path: None }
     }
 
     /// Copies a requested object unless the archive has it already.
@@ -129,7 +127,7 @@ impl Copier {
         } else {
             reading
         };
-        let kind = choose_hash_kind(self.format, reading.len);
+        let kind = choose_hash_kind(reading.len);
         let copied = self.stream(path, reading, version, kind).await?;
         Ok(CopyResult { copied: vec![copied], document, unstored: None, is_cut })
     }
@@ -220,7 +218,7 @@ impl Copier {
     async fn encode(&self, path: &str, bytes: Bytes, version: Option<Version>) -> Result<(Entry, Bytes), CopyFault> {
         let source = SourcePath::new(path).map_err(invalid_name)?;
         let len = bytes.len() as u64;
-        let kind = choose_hash_kind(self.format, len);
+        let kind = choose_hash_kind(len);
         let content = blocks::choose_hash(kind, len).describe(&bytes);
         if self.seal_to.is_empty() {
             let path = names::object_file(&source, None, version, Encoding::default()).map_err(invalid_name)?;
@@ -329,10 +327,10 @@ impl Copier {
 /// The entry of an object whose `content` was hashed with a function of this kind. It gets its age and its uses when it
 /// is recorded.
 fn describe(source: SourcePath, kind: HashKind, content: Written, stored: Stored) -> Entry {
-    let Written { len, hash, crc32c, blocks } = content;
+    let Written { len, hash, blocks } = content;
     let hash = FileHash::new(kind, hash);
     let lived_ms = LivedMillis(0);
-    Entry { source, len, hash, content_sha256: None, crc32c, blocks, stored, lived_ms, uses: Vec::new(), proof: None }
+    Entry { source, len, hash, content_sha256: None, blocks, stored, lived_ms, uses: Vec::new(), proof: None }
 }
 
 /// Like `describe`, but if it is stored as it is under `path`.

@@ -123,7 +123,7 @@ impl Mirror {
         let now = Instant::now();
         Self {
             tracker,
-            copier: Copier { avoids_plain_names: false, ..Copier::new(from, to, seal_to, 1) },
+            copier: Copier { avoids_plain_names: false, ..Copier::new(from, to, seal_to) },
             jobs: JoinSet::new(),
             parallel,
             packing: Packing::default(),

@@ -52,7 +52,7 @@ impl Packing {
 }
 
 impl Mirror {
-    /// Packs small objects whenever at least this many objects are waiting; 0 for never. Not for archives of format 1.
+    /// Packs small objects whenever at least this many objects are waiting; 0 for never.
     pub fn pack_from(&mut self, waiting: usize) {
         self.packing.from = (waiting > 0).then_some(waiting);
     }

@@ -22,11 +22,6 @@ use super::tracker::{Content, IndexUpdate, ObjectTracker};
 use crate::limits::{PIECE_AGE, PIECE_OBJECTS_MAX};
 
 impl Mirror {
-    /// Lets further copies use the hashes of the archive's format. Until the first call, they suit every format.
-    pub(crate) fn follow_format(&mut self, catalog: &Catalog) {
-        self.copier.format = catalog.format();
-    }
-
     /// Whether [`Mirror::settle`] has something to record now.
     pub fn is_due(&self) -> bool {
         let is_aged = self.done_since.is_some_and(|since| since.elapsed() >= PIECE_AGE);
@@ -48,8 +43,6 @@ impl Mirror {
     #[boxed]
     pub async fn settle(&mut self, writer: &mut Writer) -> Result<()> {
         self.done_since = None;
-        // the archive may have been migrated
-        self.follow_format(writer.catalog());
         self.note_trouble_of_tables();
         self.settle_documents();
         // The index file is stored first, since the tracker then knows what is no longer missing. Its record follows

@@ -37,7 +37,7 @@ pub struct Repaired {
 #[boxed(?Send)]
 pub async fn objects(writer: &mut Writer, from: &Bucket, parallel: usize, files: &[String]) -> Result<Repaired> {
     let seal_to = Recipients::parse(writer.catalog().sealed_to().iter().map(String::as_str))?;
-    let copier = Copier::new(from.clone(), writer.bucket().clone(), seal_to, writer.catalog().format());
+    let copier = Copier::new(from.clone(), writer.bucket().clone(), seal_to);
     let index = read_index(&copier.to, writer.catalog()).await?;
 
     // the versions that are known to be damaged, or else the newest one

@@ -67,8 +67,7 @@ impl<'a> Run<'a> {
     async fn with_full(backup: &'a BackupJob, until: Until, options: &OpenOptions) -> Result<Self> {
         let full = first_full(backup).await?;
         let opened = describe_writer(backup, backup.described(&full));
-        let options = OpenOptions { format: backup.config.archive.format, ..options.clone() };
-        let writer = Writer::open(backup.bucket(), &opened, &options).await?;
+        let writer = Writer::open(backup.bucket(), &opened, options).await?;
         Self::begin_with(backup, writer, until, full).await
     }
 
@@ -178,7 +177,6 @@ impl<'a> Run<'a> {
         let catalog = self.writer.catalog();
         if until == Until::Stopped
             && state.history == History::Continuous
-            && catalog.is_format_2()
             && catalog.totals().objects > INDEX_PART_LINES as u64
             && let Some(reads) =
                 IndexReads::begin(self.backup.bucket(), catalog, &state.references, state.revision).await?
@@ -342,11 +340,8 @@ impl<'a> Run<'a> {
                 none.insert(Mirror::new(tracker, from, to, backup.seal_to.clone(), milvus.parallel))
             }
         };
-        mirror.follow_format(self.writer.catalog());
-        if self.writer.catalog().is_format_2() {
-            let configured = backup.config.milvus.as_ref().and_then(|section| section.pack_from);
-            mirror.pack_from(configured.unwrap_or(PACK_FROM_DEFAULT));
-        }
+        let configured = backup.config.milvus.as_ref().and_then(|section| section.pack_from);
+        mirror.pack_from(configured.unwrap_or(PACK_FROM_DEFAULT));
         if self.follows_expiry {
             mirror.avoid_plain_names();
         }
@@ -367,11 +362,11 @@ impl<'a> Run<'a> {
         }
         let Some(mirror) = self.mirror.as_mut() else { return Ok(()) };
 
-        let effect = "the copies of the shards are not adopted, and this backup copies all objects itself";
-        if !catalog.is_format_2() {
-            backup.reporter.warn(format!("{effect}: the archive has format 1"));
-        } else if expire::has_objects_to_delete(catalog) || expire::marker::may_still_delete(backup.bucket()).await? {
-            backup.reporter.warn(format!("{effect}: an unfinished `expire` may still delete the shards' copies"));
+        if expire::has_objects_to_delete(catalog) || expire::marker::may_still_delete(backup.bucket()).await? {
+            backup.reporter.warn(
+                "the copies of the shards are not adopted, and this backup copies all objects itself: an unfinished \
+                 `expire` may still delete the shards' copies",
+            );
         } else {
             // a run that continues an earlier one begins at an older revision than the shards have seen
             let newest = backup.source.fit_members().await?.into_iter().map(|member| member.revision).max();

@@ -39,7 +39,7 @@ impl Run<'_> {
 
     /// Whether a record may contain a segment or a further mark. `take` writes too few records to gain from it.
     pub(super) fn may_combine_records(&self) -> bool {
-        self.writer.catalog().is_format_2() && self.goal.is_none()
+        self.goal.is_none()
     }
 
     /// Whether a record of the row log says only that nothing was written, so that it can wait for the next segment.

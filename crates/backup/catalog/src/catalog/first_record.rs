@@ -32,7 +32,7 @@ impl Catalog {
         let is_unknown = self.has_unknown_recipients() && self.earlier_keys.is_empty();
         let sealed_to = if is_unknown && !configured.is_empty() { configured } else { sealed_to };
         let opened = Opened { source, sealed_to, program: Some(REPLACEMENT.into()) };
-        Self::open_in_format(self.format, self.archive.clone(), self.writer.clone(), self.opened_at_ms, opened)
+        Self::draft_first(self.format, self.archive.clone(), self.writer.clone(), self.opened_at_ms, opened)
     }
 }
 

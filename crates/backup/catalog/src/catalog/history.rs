@@ -154,7 +154,7 @@ impl Catalog {
             }
         };
         let is_open = files.iter().all(|stored| !is_history_file(&stored.path) && !self.is_damaged(&stored.path));
-        if self.is_format_2() && is_open && files.len() == closed.entries && is_history_file(&closed.file().path) {
+        if is_open && files.len() == closed.entries && is_history_file(&closed.file().path) {
             Ok(())
         } else {
             Err(Fault::InvalidValues("a history file does not exactly cover existing entries"))

@@ -14,12 +14,9 @@ impl Catalog {
         segment.inline.as_ref().filter(|_| segment.stored.path == *path).map(Inline::bytes)
     }
 
-    /// Checks what format 2 adds to the record of a segment.
+    /// Checks the content and the mark that the record of a segment carries.
     pub(super) fn check_carried(&self, cut: &TailCut) -> Result<(), Fault> {
         let Segment { inline, stored, .. } = &cut.segment;
-        if (inline.is_some() || cut.rows.is_some()) && !self.is_format_2() {
-            return Err(Fault::InvalidValues("in format 1, a record contains neither a segment nor a mark"));
-        }
         let differs = |bytes: &[u8]| bytes.len() as u64 != stored.len || !stored.hash.matches(bytes);
         if inline.as_ref().is_some_and(|inline| differs(inline.bytes())) {
             return Err(Fault::InvalidValues("an inline segment does not match its size and hash"));

@@ -57,7 +57,7 @@ use crate::{
 pub struct Catalog {
     pub(crate) archive: ArchiveId,
     /// The highest format of any record.
-    #[serde(default = "first_format", skip_serializing_if = "is_first_format")]
+    #[serde(default = "first_format")]
     pub(crate) format: u32,
     pub(crate) head: Link,
     pub(crate) head_at_ms: UnixMillis,
@@ -149,10 +149,6 @@ fn describe_file(path: StoredPath, bytes: &[u8]) -> Stored {
 
 fn first_format() -> u32 {
     1
-}
-
-fn is_first_format(format: &u32) -> bool {
-    *format == first_format()
 }
 
 /// An index file.
@@ -267,14 +263,11 @@ impl Catalog {
     /// # Errors
     /// [`ErrorKind::RecordRejected`] if the record is too large.
     pub fn open(archive: ArchiveId, writer: WriterId, at_ms: UnixMillis, opened: Opened) -> Result<Draft, Error> {
-        Self::open_in_format(FORMAT, archive, writer, at_ms, opened)
+        Self::draft_first(FORMAT, archive, writer, at_ms, opened)
     }
 
-    /// Like [`Catalog::open`], for a format from 1 to [`FORMAT`].
-    ///
-    /// # Errors
-    /// As [`Catalog::open`].
-    pub fn open_in_format(
+    /// A first record that replaces a lost one keeps the format of its archive.
+    fn draft_first(
         format: u32,
         archive: ArchiveId,
         writer: WriterId,
@@ -282,7 +275,7 @@ impl Catalog {
         opened: Opened,
     ) -> Result<Draft, Error> {
         let record = Record {
-            v: format.clamp(1, FORMAT),
+            v: format,
             seq: Seq::FIRST,
             prev: None,
             checkpoint: None,
@@ -390,9 +383,9 @@ impl Catalog {
     pub fn format(&self) -> u32 {
         self.format
     }
-    /// Whether writers may use what format 2 adds.
-    pub fn is_format_2(&self) -> bool {
-        self.format >= 2
+    /// Whether the archive has an earlier format, which its next writer migrates.
+    pub fn needs_migration(&self) -> bool {
+        self.format < FORMAT
     }
     /// The newest record. Store it outside of the archive to detect a rollback to an older state later.
     pub fn head(&self) -> Link {

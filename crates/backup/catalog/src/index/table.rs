@@ -77,7 +77,7 @@ impl Index {
 
     /// Encodes the complete index as one file in memory.
     pub fn merged(&self) -> Vec<u8> {
-        encode_sorted(|| self.entries().map(Line::Mirrored)).flatten().collect()
+        encode_sorted(self.entries().map(Line::Mirrored)).flatten().collect()
     }
 
     /// The version of an object that a revision references.

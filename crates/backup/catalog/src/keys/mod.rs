@@ -208,9 +208,6 @@ impl Catalog {
     }
 
     pub(crate) fn check_keys_changed(&self, changed: &KeysChanged) -> Result<(), Fault> {
-        if !self.is_format_2() {
-            return Err(Fault::InvalidValues("an archive of format 1 has no key rings"));
-        }
         if changed.sealed_to.is_empty()
             || self.key_state.with(&changed.keys).find_exposure(&changed.sealed_to).is_some()
         {

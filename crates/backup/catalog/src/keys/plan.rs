@@ -67,10 +67,6 @@ impl Catalog {
     }
 
     fn check_key_request(&self, keys: &KeyState, request: &KeyRequest) -> Result<(), Error> {
-        if !self.is_format_2() {
-            return Err(refused("this archive has format 1, which has no key rings")
-                .advise(format!("run `{}`, then run this command again", command!("migrate"))));
-        }
         if self.replica().is_some() {
             return Err(refused("this archive is a replica")
                 .advise("change the keys of the original archive; the next copy applies the change to this replica"));

@@ -52,8 +52,6 @@ pub enum RowGap {
 pub struct RowProtection {
     /// A restore of the newest point in time replays every write that was acknowledged before this time.
     pub until_ms: Option<UnixMillis>,
-    /// Always false: every archived message is replayed. It stays for those who read it in JSON.
-    pub is_unverified: bool,
     /// Why newer writes are not protected.
     pub gap: Option<RowGap>,
 }
@@ -100,7 +98,7 @@ impl Catalog {
     /// The state of the row log, for a restore of `revision`, which has all changes of the metadata up to `metadata_ms`.
     pub(crate) fn row_protection(&self, restorable: Option<(Revision, UnixMillis)>) -> Option<RowProtection> {
         let line = self.current();
-        let mut protection = RowProtection { until_ms: None, is_unverified: false, gap: line.rows.unread() };
+        let mut protection = RowProtection { until_ms: None, gap: line.rows.unread() };
 
         if let Some((revision, metadata_ms)) = restorable
             && let Some(reach) = self.row_reach(line, revision, None, END)

@@ -36,7 +36,6 @@ pub(crate) fn unused_object() -> Entry {
         len: 1,
         hash: hash("a").into(),
         content_sha256: None,
-        crc32c: None,
         blocks: None,
         stored,
         lived_ms: LivedMillis(0),

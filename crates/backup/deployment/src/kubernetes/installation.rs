@@ -6,9 +6,7 @@ use std::path::{Path, PathBuf};
 use super::{Kubectl, ReleaseName};
 use crate::file::write_atomically;
 use crate::init::AgentFolder;
-use crate::json::{items, text};
-use crate::limits::REQUEST_TIMEOUT_FLAG;
-use crate::{AGENT_LABEL, Error, Result, Tool};
+use crate::{Error, Result, Tool};
 
 /// A release in a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,32 +23,19 @@ impl Installation {
     /// # Errors
     /// There are several, or their list cannot be read.
     pub fn of_folder(folder: &Path) -> Result<Option<Self>> {
-        let advice = format!("Or delete the other lines from {}", locate_list(folder).display());
-        choose(read_list(folder)?, &advice)
-    }
-
-    /// The installation in the current context whose agent encrypts for one of these public keys. Release 0.3.0 has left
-    /// only the key in the folder where `init` ran.
-    ///
-    /// # Errors
-    /// There are several, or the cluster does not respond.
-    pub fn of_keys(public_keys: &[String]) -> Result<Option<Self>> {
-        let Some(context) = read_current_context() else { return Ok(None) };
-        let selector = format!("--selector={AGENT_LABEL}");
-        let args = ["get", "configmaps", &selector, "--output=json", REQUEST_TIMEOUT_FLAG];
-        let kubectl = Tool::new("kubectl");
-        // the user may have access to one namespace only
-        let maps = kubectl.json(&[&args[..], &["--all-namespaces"]].concat()).or_else(|_| kubectl.json(&args))?;
-
-        let mut found = Vec::new();
-        for map in items(&maps["items"]) {
-            let metadata = &map["metadata"];
-            let name = format!("{}/{}", text(&metadata["namespace"]), text(&metadata["labels"][AGENT_LABEL]));
-            if public_keys.iter().any(|key| text(&map["data"]["eyrie.yaml"]).contains(key)) {
-                found.extend(name.parse().ok().map(|release| Self { release, context: Some(context.clone()) }));
-            }
+        let mut all = read_list(folder)?;
+        if all.len() <= 1 {
+            return Ok(all.pop());
         }
-        choose(found, "Their agents use the same key")
+
+        // a guess could change the wrong Milvus
+        let choices: Vec<String> = all.iter().map(|one| format!("`{}`", one.format_flags())).collect();
+        let list = locate_list(folder);
+        Err(Error::unsupported("this folder belongs to several Milvus installations").advise(format!(
+            "add {}. Or delete the other lines from {}",
+            choices.join(" or "),
+            list.display()
+        )))
     }
 
     /// Adds this installation to the folder's list, with the name of its context: the current context may change.
@@ -120,16 +105,6 @@ fn read_list(folder: &Path) -> Result<Vec<Installation>> {
 fn read_current_context() -> Option<String> {
     let printed = Tool::new("kubectl").run(&["config", "current-context"]).ok()?;
     Some(printed.trim().to_owned()).filter(|name| !name.is_empty())
-}
-
-/// A guess could change the wrong Milvus.
-fn choose(mut all: Vec<Installation>, further_advice: &str) -> Result<Option<Installation>> {
-    if all.len() <= 1 {
-        return Ok(all.pop());
-    }
-    let choices: Vec<String> = all.iter().map(|one| format!("`{}`", one.format_flags())).collect();
-    Err(Error::unsupported("this folder belongs to several Milvus installations")
-        .advise(format!("add {}. {further_advice}", choices.join(" or "))))
 }
 
 #[cfg(test)]

@@ -265,7 +265,7 @@ pub(super) fn write_objects(path: &Path, table: &EntryTable) -> Result<Sha256> {
         absent(std::fs::remove_file(&unfinished))?;
         let mut file = atomic::create(&unfinished)?;
         let mut hash = sha2::Sha256::new();
-        for portion in encode_sorted(|| table.entries.values().map(Line::Mirrored)) {
+        for portion in encode_sorted(table.entries.values().map(Line::Mirrored)) {
             hash.update(&portion);
             file.write_all(&portion)?;
         }

@@ -10,7 +10,7 @@ use eyrie_text::{command, command_name};
 use super::{CommandLine, Finding, Operation, Renderer};
 
 /// The flags that choose what happens to the queue.
-const QUEUE_FLAGS: [&str; 4] = ["--to-queue", "--empty-queue", "--move-queue-aside", "--replay-unverified"];
+const QUEUE_FLAGS: [&str; 3] = ["--to-queue", "--empty-queue", "--move-queue-aside"];
 /// The flags that name Milvus's bucket and the private keys.
 const BUCKET_FLAGS: [&str; 7] = [
     "--identity",
@@ -38,7 +38,6 @@ impl Finding for Remedy {
             Self::RepairIndex
             | Self::RepairData
             | Self::TakeSnapshot
-            | Self::Migrate
             | Self::RecordIndexDamage
             | Self::RecordMetadataDamage
             | Self::RecordBinlogDamage
@@ -52,8 +51,7 @@ impl Finding for Remedy {
             | Self::RepairIndex
             | Self::RepairData
             | Self::TakeSnapshot
-            | Self::ChooseListedPoint
-            | Self::Migrate => self.words().unwrap_or_default(),
+            | Self::ChooseListedPoint => self.words().unwrap_or_default(),
 
             Self::ChooseSideOfLoss { before, is_partial, may_restore_collections } => {
                 renderer.offer_sides_of_loss(&renderer.repeat_at(*before, *is_partial), *may_restore_collections)

@@ -58,11 +58,6 @@ impl Source {
                 }
             }
         }
-
-        if digests.iter().any(|digest| digest.hash != file.hash) {
-            let other = snapshot.hash_of_other_release().await?;
-            digests.iter_mut().filter(|digest| Some(digest.hash) == other).for_each(|digest| digest.hash = file.hash);
-        }
         compare(file, digests, not_compared)
     }
 

@@ -21,11 +21,10 @@ enum Effect {
 
 /// The records that are the last of their key, and do not delete it.
 #[derive(Debug, Default)]
-pub(super) struct LiveRecords {
+struct LiveRecords {
     /// One bit for each record.
     bits: Vec<u64>,
     key_count: u64,
-    has_bump: bool,
 }
 
 /// What a snapshot file has at its last revision.
@@ -35,7 +34,6 @@ pub struct LiveSummary {
     pub key_count: u64,
     /// The snapshot's `HashKV`.
     pub digest: HashKv,
-    pub(super) live: LiveRecords,
 }
 
 /// Reads a snapshot file to its last revision.
@@ -62,7 +60,7 @@ pub fn count_and_hash(file: &SnapshotFile) -> Result<LiveSummary, eyrie_disk::Er
         let mut is_live = live.in_file_order();
         file.hash_kv_of(|_, _| is_live())?
     };
-    Ok(LiveSummary { key_count: live.key_count, digest, live })
+    Ok(LiveSummary { key_count: live.key_count, digest })
 }
 
 fn name_of(key: &[u8]) -> KeyName {
@@ -72,11 +70,6 @@ fn name_of(key: &[u8]) -> KeyName {
 }
 
 impl LiveRecords {
-    /// See [`SnapshotFile::hash_of_other_release`]. It may read the whole file.
-    pub(super) fn hash_of_other_release(&self, file: &SnapshotFile) -> Result<Option<u32>, eyrie_disk::Error> {
-        file.hash_of_other_release(self.has_bump, self.in_file_order())
-    }
-
     /// Each call returns whether the next record is live.
     fn in_file_order(&self) -> impl FnMut() -> bool {
         let mut numbers = 0..;
@@ -94,7 +87,6 @@ impl FromIterator<(KeyName, Numbered)> for LiveRecords {
         let mut live = Self::default();
         let mut records = records.into_iter().peekable();
         while let Some((name, (number, effect))) = records.next() {
-            live.has_bump |= effect == Effect::Bump;
             let is_last = records.peek().is_none_or(|(next, _)| *next != name);
             if is_last && effect != Effect::Delete {
                 live.bits.resize(live.bits.len().max(number / 64 + 1), 0);

@@ -10,7 +10,6 @@ use std::io::{Seek, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use eyrie_api::client::CallError;
@@ -25,7 +24,7 @@ use eyrie_milvus_formats::RootFinder;
 use eyrie_state::Revision;
 use sha2::{Digest, Sha256};
 
-use super::live_records::{LiveRecords, LiveSummary, count_and_hash};
+use super::live_records::{LiveSummary, count_and_hash};
 use super::{Member, Source, soon};
 use crate::limits::SNAPSHOT_SILENCE_MAX;
 
@@ -35,8 +34,7 @@ const SCRATCH_PREFIX: &str = "eyrie-full-";
 /// A complete, verified snapshot in an unlinked temporary file, which is deleted on drop.
 pub struct DownloadedSnapshot {
     file: File,
-    database: Arc<SnapshotFile>,
-    live: Arc<LiveRecords>,
+    database: SnapshotFile,
     /// The sender.
     pub member: Member,
     /// Size of the file, including the trailing hash.
@@ -114,14 +112,6 @@ impl DownloadedSnapshot {
     /// The temporary file failed.
     pub fn history(&self, visit: impl FnMut(RevisionChanges)) -> Result<()> {
         read_history(&self.database, visit).map_err(|fault| failed("read", "of the snapshot", fault))
-    }
-
-    /// What a member with the same data returns instead of the digest if it runs another release, and the revision was raised.
-    pub(super) async fn hash_of_other_release(&self) -> Result<Option<u32>> {
-        let database = self.database.clone();
-        let live = self.live.clone();
-        let hash = tokio::task::spawn_blocking(move || live.hash_of_other_release(&database)).await?;
-        hash.map_err(|fault| failed("read", "of the snapshot", fault))
     }
 }
 
@@ -214,12 +204,10 @@ impl SpillFile {
             last = Some(revised);
         })
         .map_err(damaged)?;
-        let LiveSummary { key_count, digest, live } = count_and_hash(&database).map_err(damaged)?;
+        let LiveSummary { key_count, digest } = count_and_hash(&database).map_err(damaged)?;
         let file = self.file.try_clone().map_err(|cause| failed("reopen", self.path.display(), cause))?;
         let revision = Revision(revision.0.max(digest.revision));
-        let database = Arc::new(database);
-        let live = Arc::new(live);
-        Ok(DownloadedSnapshot { file, database, live, member, len, sha256, revision, key_count, digest, last, milvus })
+        Ok(DownloadedSnapshot { file, database, member, len, sha256, revision, key_count, digest, last, milvus })
     }
 }
 

@@ -13,7 +13,7 @@ use crate::store_error::StoreError;
 pub enum Hash {
     /// SHA-256, which standard tools can verify.
     Sha256,
-    /// SHA-256, and beside it a CRC-32C and the hashes of blocks of this many bytes.
+    /// SHA-256, and beside it the hashes of blocks of this many bytes.
     Sha256WithBlocks(u64),
     /// BLAKE3, several times faster on processors without SHA-256 instructions.
     Blake3,
@@ -59,7 +59,7 @@ impl Hash {
             Self::Blake3WithBlocks(len) => State::Tree(TreeHasher::new(len)),
         };
         let blocks = if let Self::Sha256WithBlocks(len) = self { Some(BlockHasher::new(len)) } else { None };
-        Hasher { state, len: 0, crc32c: blocks.is_some().then_some(0), blocks }
+        Hasher { state, len: 0, blocks }
     }
 }
 
@@ -81,12 +81,11 @@ pub(crate) async fn run_hashing<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await.map_err(|error| StoreError::of_task("the hashing task", &error))
 }
 
-/// Computes length, hash and checksum of a content.
+/// Computes length and hashes of a content.
 #[derive(Clone)]
 pub struct Hasher {
     state: State,
     len: u64,
-    crc32c: Option<u32>,
     blocks: Option<BlockHasher>,
 }
 
@@ -101,13 +100,12 @@ enum State {
 impl Hasher {
     /// Computes only the length; the hash is zeros.
     pub(crate) fn without_hash() -> Self {
-        Self { state: State::None, len: 0, crc32c: None, blocks: None }
+        Self { state: State::None, len: 0, blocks: None }
     }
 
     /// Adds the next bytes.
     pub fn update(&mut self, bytes: &[u8]) {
         self.len += bytes.len() as u64;
-        self.crc32c = self.crc32c.map(|sum| crc32c_append(sum, bytes));
         self.blocks.iter_mut().for_each(|blocks| blocks.update(bytes));
         match &mut self.state {
             State::Sha256(hasher) => hasher.update(bytes),
@@ -129,7 +127,7 @@ impl Hasher {
             }
             State::None => ([0; 32], None),
         };
-        Written { len: self.len, hash, crc32c: self.crc32c, blocks }
+        Written { len: self.len, hash, blocks }
     }
 }
 

@@ -38,8 +38,6 @@ pub struct Written {
     pub len: u64,
     /// Hash of the content.
     pub hash: [u8; 32],
-    /// CRC-32C of the content, with [`Hash::Sha256WithBlocks`].
-    pub crc32c: Option<u32>,
     /// Hashes of its blocks, with [`Hash::Sha256WithBlocks`] or [`Hash::Blake3WithBlocks`].
     pub blocks: Option<Blocks>,
 }

@@ -111,7 +111,6 @@ async fn streams_of_every_length(bucket: &Bucket) {
         let written = written.unwrap();
         assert_eq!(written.len, len as u64);
         assert_eq!(written.hash[..], sha2::Sha256::digest(&body)[..]);
-        assert_eq!(written.crc32c, Some(crc32c::crc32c(&body)));
         assert!(bucket.read("stream").await.unwrap() == body, "{len}");
         assert_eq!(bucket.hash("stream", Hash::Sha256).await.unwrap(), (len as u64, written.hash));
         let other = Hash::Blake3;
@@ -141,7 +140,7 @@ async fn copies_are_equal(bucket: &Bucket) {
         }
     }
     let copied = bucket.copy_hashed(bucket, "copy/from", "copy/to", CopyCheck::Hash, Hash::Sha256WithBlocks(4)).await;
-    assert_eq!(copied.unwrap().content.unwrap().crc32c, Some(crc32c::crc32c(b"content")));
+    assert_eq!(copied.unwrap().content.unwrap(), Hash::Sha256WithBlocks(4).describe(b"content"));
     let copied = bucket.copy_hashed(bucket, "copy/from", "copy/to", CopyCheck::Hash, Hash::Blake3WithBlocks(4)).await;
     assert_eq!(copied.unwrap().content.unwrap().hash, *blake3::hash(b"content").as_bytes());
 

@@ -6,7 +6,6 @@ use bytes::Bytes;
 use eyrie_state::record::{self, META_COMPACT_FINISHED, META_COMPACT_SCHEDULED, META_RAISED, parse_position_key};
 use eyrie_state::{Bucket, HistoryHasher, Position};
 
-use super::file::is_bump;
 use super::{SnapshotFile, not_etcds};
 use crate::{Error, ErrorKind};
 
@@ -72,32 +71,6 @@ impl SnapshotFile {
         })?;
         // without keys, etcd's rule is another one
         if any { Ok(HashKv { hash: hasher.finish(), revision, compact_revision }) } else { self.hash_kv(0) }
-    }
-
-    /// The hash of a member that differs from the sender only in the mark of a raised revision, which releases up to
-    /// 0.2.0 do not hash. `None` if the file has no such mark. `is_live` is that of [`SnapshotFile::hash_kv_of`].
-    ///
-    /// # Errors
-    /// If a record is invalid.
-    pub fn hash_of_other_release(
-        &self,
-        has_empty_record: bool,
-        mut is_live: impl FnMut() -> bool,
-    ) -> Result<Option<u32>, Error> {
-        let raised = raised_revision(&self.small(Bucket::Meta)?)?.map(|main| Position { main, sub: 0 });
-        if raised.is_none() && !has_empty_record {
-            return Ok(None);
-        }
-
-        let compact_revision = self.compact_revision()?;
-        let mut hasher = HistoryHasher::new(raised);
-        self.history::<Error>(|at, tombstone, record| {
-            if (is_live() || at.main > compact_revision) && !is_bump(record) {
-                hasher.add(at, tombstone, record);
-            }
-            Ok(())
-        })?;
-        Ok(Some(hasher.finish()))
     }
 
     /// The last compacted revision, or -1 if there was no compaction.

@@ -46,11 +46,6 @@ pub(super) fn small(count: usize) -> Vec<Vec<u8>> {
 impl Archived {
     /// With these contents; encrypted if there is a folder for the key.
     pub(super) async fn of(logs: Vec<Vec<u8>>, key_folder: Option<&Path>) -> Self {
-        Self::in_format(None, logs, key_folder).await
-    }
-
-    /// Like `of`, but with a choice of the archive's format.
-    pub(super) async fn in_format(format: Option<u32>, logs: Vec<Vec<u8>>, key_folder: Option<&Path>) -> Self {
         let mut etcd = Etcd::start().await;
         let milvus = Bucket::memory();
         let archive = Bucket::memory();
@@ -70,8 +65,7 @@ impl Archived {
             seal_to = Recipients::parse([keygen(&file, "today").unwrap().to_string().as_str()]).unwrap();
             keys = Identities::parse(&std::fs::read_to_string(file).unwrap()).unwrap();
         }
-        let mut job = BackupJob { seal_to, ..backup(&etcd, Some(&milvus), &archive).await };
-        job.config.archive.format = format;
+        let job = BackupJob { seal_to, ..backup(&etcd, Some(&milvus), &archive).await };
         take(&job).await.unwrap();
         Self { archive, keys, revision, objects: contents(&milvus).await }
     }

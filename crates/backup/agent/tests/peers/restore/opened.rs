@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use eyrie_api::listener::Listener;
+use eyrie_archive::blocks::choose_hash;
 use eyrie_archive::unguarded;
 use eyrie_archive::unguarded::index::read_index;
 use eyrie_catalog::limits::INDEX_PART_LINES;
@@ -22,6 +23,8 @@ use super::many::{Archived, log_name, small};
 use crate::restore_requests::contents;
 
 const MIB: u64 = 1 << 20;
+/// Large objects have the first in formats 1 and 2.
+const HASH_KINDS: [HashKind; 2] = [HashKind::Sha256, HashKind::Blake3];
 
 /// An opened point in time, and what it has read from the archive.
 struct Watched {
@@ -98,6 +101,25 @@ async fn read(bucket: &Bucket, number: usize, range: Range<u64>) -> (Vec<u8>, bo
     (all, ended.is_ok())
 }
 
+/// An archive of large objects whose index has hashes of this kind.
+async fn archive_with_hash(kind: HashKind, logs: &[Vec<u8>], key_folder: Option<&Path>) -> Archived {
+    let archived = Archived::of(logs.to_vec(), key_folder).await;
+    if kind == HashKind::Blake3 {
+        return archived;
+    }
+
+    let catalog = unguarded::open(&archived.archive).read_catalog().await.unwrap().catalog;
+    let mut lines = Vec::new();
+    for (mut entry, log) in read_index(&archived.archive, &catalog).await.unwrap().entries().zip(logs) {
+        entry.hash = kind.of(log);
+        entry.blocks = choose_hash(kind, entry.len).describe(log).blocks;
+        entry.stored.hash = kind.of(&archived.archive.read(entry.stored.path.as_str()).await.unwrap());
+        lines.push(Line::Mirrored(entry));
+    }
+    archived.record(lines, 0).await;
+    archived
+}
+
 /// A content that does not compress.
 fn noise(len: u64) -> Vec<u8> {
     let mut bytes = vec![0; len as usize];
@@ -108,13 +130,11 @@ fn noise(len: u64) -> Vec<u8> {
 #[tokio::test]
 async fn a_range_of_a_large_object_costs_one_block_also_when_it_is_encrypted() {
     let logs = vec![noise(6 * MIB + 5), noise(3 * MIB)];
-    for (format, is_encrypted) in [(2, false), (2, true), (3, false), (3, true)] {
+    for (kind, is_encrypted) in HASH_KINDS.into_iter().flat_map(|kind| [(kind, false), (kind, true)]) {
         let dir = tempfile::tempdir().unwrap();
-        let archived = Archived::in_format(Some(format), logs.clone(), is_encrypted.then(|| dir.path())).await;
+        let archived = archive_with_hash(kind, &logs, is_encrypted.then(|| dir.path())).await;
         let entry = first_entry(&archived).await;
-        let kind = if format == 2 { HashKind::Sha256 } else { HashKind::Blake3 };
         assert_eq!((entry.hash, entry.stored.hash.kind()), (kind.of(&logs[0]), kind));
-        assert_eq!(entry.crc32c.is_some(), format == 2);
         assert_eq!(entry.content_sha256, None, "each byte is hashed once");
 
         let watched = Watched::open(&archived, dir.path()).await;
@@ -134,15 +154,15 @@ async fn a_range_of_a_large_object_costs_one_block_also_when_it_is_encrypted() {
 
 #[tokio::test]
 async fn no_forged_byte_is_served() {
-    for format in [2, 3] {
-        serve_forged_object(format).await;
+    for kind in HASH_KINDS {
+        serve_forged_object(kind).await;
     }
 }
 
-async fn serve_forged_object(format: u32) {
+async fn serve_forged_object(kind: HashKind) {
     let content = noise(5 * MIB);
     let dir = tempfile::tempdir().unwrap();
-    let archived = Archived::in_format(Some(format), vec![content.clone()], None).await;
+    let archived = archive_with_hash(kind, std::slice::from_ref(&content), None).await;
     let file = contents(&archived.archive).await.into_keys().find(|name| name.starts_with(names::OBJECTS)).unwrap();
     let mut forged = content.clone();
     for (byte, of_polynomial) in forged[2 * MIB as usize + 10..].iter_mut().zip([0xf1, 0x76, 0xec, 0x05, 0x01]) {

@@ -1,22 +1,20 @@
 //! Stores any number of lines as one index file.
 
 use async_recursion::async_recursion as boxed;
-use bytes::Bytes;
-use eyrie_catalog::index::{Part, PartList, encode_piece, encode_sorted, split_into_parts};
+use eyrie_catalog::index::{Part, PartList, encode_piece, split_into_parts};
 use eyrie_catalog::record::Stored;
 use eyrie_catalog::{Catalog, Line, Seq, Sha256, names};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::ids;
-use eyrie_paged::PagedList;
 use futures::{StreamExt, TryStreamExt};
 
 use crate::Result;
 use crate::limits::INDEX_PARTS_AT_ONCE;
 use crate::unguarded::upload;
 
-/// Stores lines that are sorted by their paths, in parts if they are many and the archive's format allows it. The file
-/// has no effect until a record names it.
+/// Stores lines that are sorted by their paths, in parts if they are many. The file has no effect until a record
+/// names it.
 ///
 /// # Errors
 /// The bucket failed.
@@ -25,20 +23,7 @@ pub async fn store_sorted(
     catalog: &Catalog,
     lines: impl Iterator<Item = Line> + Send,
 ) -> Result<Stored> {
-    let after = catalog.head().seq;
-    if catalog.is_format_2() {
-        store_parts(bucket, after, &mut split_into_parts(lines)).await
-    } else {
-        store_whole(bucket, after, lines.collect()).await
-    }
-}
-
-#[boxed]
-async fn store_whole(bucket: &Bucket, after: Seq, lines: PagedList<Line>) -> Result<Stored> {
-    let nonce = ids::random_hex(4);
-    let name = |encoding| names::index(after, &nonce, encoding);
-    let portions = encode_sorted(move || lines.clone().into_iter()).map(|portion| Ok(Bytes::from(portion)));
-    Ok(upload::stream(bucket, &Recipients::none(), name, futures::stream::iter(portions)).await?.stored)
+    store_parts(bucket, catalog.head().seq, &mut split_into_parts(lines)).await
 }
 
 #[boxed]

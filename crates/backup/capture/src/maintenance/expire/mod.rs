@@ -145,7 +145,7 @@ impl ExpiryResult {
         Self::of(self.prepared, Deleted { unfinished: done.unfinished.or(self.unfinished), ..done })
     }
 
-    /// The response to a request. Earlier releases ignore its further fields.
+    /// The response to a request: the result, and its advice as values.
     pub(crate) fn to_response(&self) -> Value {
         let mut response = json!(self);
         response[OBJECTS_ADVICE] = json!(self.prepared.objects_advice);
@@ -157,13 +157,14 @@ impl ExpiryResult {
         response
     }
 
-    /// The result's commands get the flags of this process, also those in the plain text of an earlier release.
+    /// The result's commands get the flags of this process.
     fn from_response(response: Value) -> Result<Self> {
         let advice = Advice::deserialize(&response[OBJECTS_ADVICE]).ok();
         let mut result = Self::deserialize(&response).map_err(unknown_result)?;
 
-        let text = result.prepared.objects_unknown.as_deref();
-        result.prepared.objects_unknown = advice.map(|advice| advice.to_string()).or_else(|| text.map(add_typed_flags));
+        if let Some(advice) = advice {
+            result.prepared.objects_unknown = Some(advice.to_string());
+        }
 
         let failure = <(String, String, Advice)>::deserialize(&response[UNFINISHED_ADVICE]).ok();
         let message =
@@ -446,11 +447,11 @@ mod tests {
         let mut response = respond(&error);
         assert!(!response.to_string().contains("hunter2"), "{response}");
 
-        response["unfinished"] = json!("only for earlier releases");
+        response["unfinished"] = json!("the same as text");
         assert_eq!(receive(response.clone()), error.to_string());
 
         response[UNFINISHED_ADVICE] = json!(["unreadable"]);
-        assert_eq!(receive(response), "only for earlier releases");
+        assert_eq!(receive(response), "the same as text");
     }
 
     #[test]

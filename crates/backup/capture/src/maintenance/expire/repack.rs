@@ -52,7 +52,7 @@ pub(super) async fn select(
     pending: BTreeSet<PackId>,
 ) -> Result<PagedList<(PackId, Entry)>> {
     // like deletions, this waits for the first verification
-    if !catalog.is_format_2() || catalog.last_verified().is_none() {
+    if catalog.last_verified().is_none() {
         return Ok(PagedList::new());
     }
     // what a rebuilt index lacks may be among the objects of a pack that look unused

@@ -15,13 +15,13 @@ use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::config::Config;
-use eyrie_archive::running_backup::is_active;
+use eyrie_archive::running_backup::{is_active, is_backup_running, refuse_migration};
 use eyrie_archive::unguarded;
 use eyrie_archive::unguarded::catalog::{self, OpenOptions, Writer, is_guest};
 use eyrie_archive::{Archive, Error, ErrorKind, Result, progress, traces};
 use eyrie_catalog::holds::Label;
 use eyrie_catalog::limits::RECORD_BYTES_MAX;
-use eyrie_catalog::record::{Migrated, Opened};
+use eyrie_catalog::record::Opened;
 use eyrie_catalog::replica::{self, Unusable};
 use eyrie_catalog::{Catalog, Cause, Policy, Reading, RecordBody, names};
 use eyrie_object_storage::bucket::Bucket;
@@ -270,15 +270,15 @@ impl Copier {
                 reading => {
                     let reading = reading.map_err(about_replica)?;
                     self.check_lineage(origin, &reading.catalog).await?;
+                    // the origin's agent also copies to this replica
+                    if reading.catalog.needs_migration() && origin.needs_migration() && is_backup_running(origin) {
+                        return Err(refuse_migration(origin));
+                    }
                     self.visit(reading).await?
                 }
             },
         };
 
-        // the replica needs the format of its origin before it gets files of that format
-        if writer.catalog().format() < origin.format() {
-            writer.append(RecordBody::Migrated(Migrated { format: origin.format() })).await?;
-        }
         if writer.catalog().replica().is_none() {
             let record = replica::first_record(origin, writer.catalog());
             writer.append(record).await?;
@@ -291,8 +291,7 @@ impl Copier {
         let source = origin.current().source.clone();
         let opened =
             Opened { source, sealed_to: origin.sealed_to().to_vec(), program: Some(eyrie_text::build::name()) };
-        let options = OpenOptions { format: Some(origin.format()), ..self.options.clone() };
-        Writer::create_as_guest(&self.replica, &opened, &options).await
+        Writer::create_as_guest(&self.replica, &opened, &self.options).await
     }
 
     async fn visit(&self, reading: Reading) -> Result<Writer> {

@@ -9,7 +9,6 @@ use eyrie_archive::findings::Remedy;
 use eyrie_archive::running_backup::FOLDER;
 use eyrie_archive::unguarded::catalog::{self, is_dead};
 use eyrie_archive::{Error, ErrorKind, Result};
-use eyrie_catalog::limits::FORMAT;
 use eyrie_catalog::{Sha256, WriterId};
 use eyrie_object_storage::bucket::{Bucket, Created};
 use eyrie_object_storage::ids;
@@ -32,9 +31,6 @@ const HEARTBEAT_LIMIT: Duration = Duration::from_secs(30);
 /// Largest request or response: the plan of an expiry has an item for each file of the archive.
 const FILE_BYTES_MAX: u64 = 1 << 30;
 
-/// How a writer of an earlier release rejects a migration, if it knows only format 1, or also later ones.
-const UNKNOWN_FORMAT: [&str; 2] = ["unknown variant `migrated`", "the archive cannot move to this format"];
-
 /// The content of a response file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -46,9 +42,7 @@ enum Response {
     Failed {
         what: String,
         next: String,
-        /// `next` as [`Advice`], whose commands get the flags of the sender. Absent from earlier releases, and for
-        /// advice that is only text.
-        #[serde(default)]
+        /// `next` as [`Advice`], whose commands get the flags of the sender. Null for advice that is only text.
         remedy: Value,
     },
 }
@@ -109,14 +103,6 @@ async fn await_response(bucket: &Bucket, to: &WriterId, file: &str, limit: Durat
 
 /// The error that a response stands for. Its commands get the flags of this process, also those in plain text.
 fn read_failure(what: String, next: String, remedy: Value) -> Error {
-    if UNKNOWN_FORMAT.iter().any(|words| what.contains(words)) {
-        let cause = format!(
-            "the running backup is an earlier release of eyrie, which cannot continue an archive of format {FORMAT}"
-        );
-        return Error::new(ErrorKind::Request, cause)
-            .advise("upgrade or stop the running backup, then run this command again");
-    }
-
     let error = Error::new(ErrorKind::Internal, add_typed_flags(&what));
     match serde_json::from_value::<Advice>(remedy) {
         Ok(advice) => error.advise(advice),
@@ -212,16 +198,15 @@ mod tests {
     }
 
     #[test]
-    fn a_response_has_its_remedy_as_a_value_unless_its_writer_is_older() {
+    fn a_response_has_its_remedy_as_a_value_unless_it_is_only_text() {
         let sent = Error::new(ErrorKind::IndexDamaged, "damaged");
         let mut response = json!(describe_failure(&sent));
-        response["failed"]["next"] = json!("only for earlier releases");
+        response["failed"]["next"] = json!("the same as text");
         let received = receive(&encode(&response));
         assert_eq!(received.next_step(), sent.next_step());
         assert!(matches!(received.remedy(), Remedy::Commands(_)));
 
-        assert_eq!(receive(br#"{"failed":{"what":"a","next":"b"}}"#).next_step(), "b");
-        let unknown = receive(br#"{"failed":{"what":"unknown variant `migrated`","next":"b"}}"#);
-        assert_eq!(unknown.kind, ErrorKind::Request);
+        let plain = describe_failure(&Error::new(ErrorKind::Internal, "failed").advise("wait"));
+        assert_eq!(receive(&encode(&plain)).next_step(), "wait");
     }
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::limits::WRITER_QUIET;
-use eyrie_archive::running_backup::is_active;
+use eyrie_archive::running_backup::{is_active, refuse_migration};
 use eyrie_archive::unguarded::catalog::{Writer, is_dead, is_guest};
 use eyrie_archive::unguarded::index::rebuild::Rebuilt;
 use eyrie_archive::{Archive, Error, ErrorKind, Result};
@@ -99,7 +99,6 @@ fn still_applies(catalog: &Catalog, record: &RecordBody) -> Result<bool> {
         RecordBody::ObjectsMirrored(repair) if repair.objects == 0 && repair.mirrored_to.is_none() => Ok(true),
         RecordBody::Held(held) => catalog.check_hold(*held).map_err(rejected),
         RecordBody::Released(_) | RecordBody::Acknowledged(_) => Ok(true),
-        RecordBody::Migrated(migrated) => Ok(catalog.format() < migrated.format),
         RecordBody::KeysChanged(changed) => super::keys::check_not_in_use(catalog, changed).map(|()| true),
         RecordBody::Expired(forgotten) if forgotten.objects.is_none() => {
             check_forget(catalog, forgotten).map(|()| true).map_err(rejected)
@@ -157,7 +156,11 @@ pub(crate) async fn route(archive: &Archive, request: &Request) -> Result<Route>
             Some((_, delivery)) if is_active => return Err(no_response(&reading.catalog, &delivery)),
             None if !is_guest(&writer) && !is_dead(&writer) => {
                 let limit = if is_active { ACCEPT_LIMIT } else { ACCEPT_LIMIT_IF_SILENT };
-                match files::send(bucket, &writer, request, limit).await? {
+                // beside an archive of an earlier format, only find out whether a backup runs
+                let is_old = reading.catalog.needs_migration();
+                let nothing = Request::Record(Vec::new());
+                match files::send(bucket, &writer, if is_old { &nothing } else { request }, limit).await? {
+                    Delivery::Done(_) if is_old => return Err(refuse_migration(&reading.catalog)),
                     Delivery::Done(result) => return Ok(Route::Served(result)),
                     delivery => unresponsive = Some((writer, delivery)),
                 }
@@ -188,8 +191,7 @@ fn no_response(catalog: &Catalog, delivery: &Delivery) -> Error {
         ACCEPT_LIMIT.as_secs()
     );
     Error::new(ErrorKind::WriterActive, cause).advise(format!(
-        "if that process is paused, resume it. If it runs an earlier release of eyrie, upgrade or stop it. If it has \
-         ended, wait {} s. Then run this command again",
+        "if that process is paused, resume it. If it has ended, wait {} s. Then run this command again",
         WRITER_QUIET.as_secs().saturating_sub(silent_secs)
     ))
 }

@@ -10,7 +10,7 @@ use eyrie_archive::{ErrorKind, Result};
 use eyrie_catalog::names::{self, PackId};
 use eyrie_catalog::packs::pack_of;
 use eyrie_catalog::receipts::ShardCopy;
-use eyrie_catalog::{Catalog, Revision, allows_hash_kind};
+use eyrie_catalog::{Catalog, Revision};
 use eyrie_object_storage as storage;
 use eyrie_paged::{PagedMap, Sorter};
 use eyrie_text::{byte_size, command, plural};
@@ -165,10 +165,7 @@ impl Mirror {
     fn adopt_with_pack(&mut self, path: &str) -> bool {
         let Some(Adoption { stage: Stage::Adopting(adoptable), .. }) = &mut self.adoption else { return false };
         let Some(copy) = adoptable.copies.remove(path) else { return false };
-        // shards that ran before the archive was created may have expected a later format
-        let format = self.copier.format;
-        let fits_format = |copy: &ShardCopy| allows_hash_kind(format, copy.entry.hash.kind());
-        if !fits_format(&copy) || !self.tracker.take_as_copied(path) {
+        if !self.tracker.take_as_copied(path) {
             return false;
         }
 
@@ -180,7 +177,7 @@ impl Mirror {
             for member in members {
                 // one that is not waiting yet stays: a manifest that is being read may list it
                 let copy = adoptable.copies.get(&member.1);
-                if let Some(copy) = copy.filter(|copy| fits_format(copy) && self.tracker.take_as_copied(&member.1)) {
+                if let Some(copy) = copy.filter(|_| self.tracker.take_as_copied(&member.1)) {
                     adoptable.copies.remove(&member.1);
                     adoptable.by_pack.remove(&member);
                     copies.push(copy);

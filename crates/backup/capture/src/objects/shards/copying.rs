@@ -29,8 +29,6 @@ pub(crate) struct ShardJob<'a> {
     pub(crate) seal_to: &'a Recipients,
     /// The number of objects from which small ones are packed; 0 for never.
     pub(crate) pack_from: usize,
-    /// The format of the archive.
-    pub(crate) format: u32,
     pub(crate) reporter: &'a Reporter,
 }
 
@@ -103,7 +101,7 @@ impl ShardJob<'_> {
         let mut copying = Copying {
             job: self,
             // a backup may copy the same object, and must not take this file for its own
-            copier: Copier::new(from, to, self.seal_to.clone(), self.format),
+            copier: Copier::new(from, to, self.seal_to.clone()),
             small: if is_packing { SmallObjects::LeaveForPack } else { SmallObjects::Store },
             jobs: JoinSet::new(),
             packs_in_flight: 0,

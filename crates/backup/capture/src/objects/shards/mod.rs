@@ -12,7 +12,6 @@ mod copying;
 mod receipts;
 mod share;
 
-use eyrie_archive::findings::Remedy;
 use eyrie_archive::unguarded::catalog;
 use eyrie_archive::{Archive, Error, ErrorKind, Result, traces};
 use eyrie_catalog::Catalog;
@@ -49,10 +48,6 @@ pub(crate) async fn check_archive(opened: &Archive) -> Result<Option<Catalog>> {
     if has_first_backup(&catalog) {
         let cause = format!("--shard is only for the first backup, and {archive} already has a backup");
         return Err(Error::new(ErrorKind::Request, cause).advise("run this command once, without --shard"));
-    }
-    if !catalog.is_format_2() {
-        let cause = format!("--shard needs an archive of format 2 or later, and {archive} has format 1");
-        return Err(Error::new(ErrorKind::Request, cause).advise(Remedy::Migrate));
     }
     let next = "the running backup copies the objects itself. To use shards, stop that backup, wait a minute, and \
                 run the shards again";

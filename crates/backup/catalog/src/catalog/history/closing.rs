@@ -29,7 +29,7 @@ impl Catalog {
     /// The nonce is not valid in a name.
     pub fn next_closing(&self, nonce: &str) -> Result<Option<Closing>, Error> {
         // the records of a replica replace entries without regard to history files
-        if !self.is_format_2() || self.replica().is_some() {
+        if self.replica().is_some() {
             return Ok(None);
         }
         let path = StoredPath::new(format!("{}{:012}-{nonce}{ENDING}", names::CHECKPOINT, self.head.seq.0))?;

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use eyrie_archive::findings::Remedy;
+use eyrie_archive::findings::{Remedy, Warning};
 use eyrie_archive::wording::quoted;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_catalog::{Entry, Index, SourcePath, Timeline};
+use eyrie_milvus_formats::catalog::ImportObstacle;
 use eyrie_milvus_formats::consistency::KeysToRemove;
 use eyrie_milvus_formats::layout::UnsupportedLayout;
 use eyrie_milvus_formats::rebuild::is_packed_index;
@@ -83,6 +84,16 @@ impl MilvusInstance {
     /// Whether the instance has keys, values or documents that cannot be parsed.
     pub(super) fn has_unparsed(&self) -> bool {
         self.layout.check().is_err() || self.references.iter().any(|all| all.unparsed_keys().next().is_some())
+    }
+
+    /// One warning for each reason why existing collections are not understood.
+    pub(super) fn warn_of_doubts(&self) -> Vec<Warning> {
+        let doubted = self.catalog.list_import_obstacles().into_iter().filter_map(|(obstacle, ids)| {
+            let ImportObstacle::Doubt(doubt) = obstacle else { return None };
+            let collections = ids.into_iter().map(|id| self.catalog.name_of(id)).collect();
+            Some(Warning::NotUnderstood { collections, doubt: doubt.to_sentence() })
+        });
+        doubted.collect()
     }
 
     /// Describes metadata of this instance that this version does not understand.
@@ -373,7 +384,6 @@ mod tests {
                 len: 1,
                 hash,
                 content_sha256: None,
-                crc32c: None,
                 blocks: None,
                 stored,
                 lived_ms: LivedMillis(0),

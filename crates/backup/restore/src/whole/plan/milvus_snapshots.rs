@@ -222,7 +222,6 @@ impl MovedFile {
             len: moved.len() as u64,
             hash: Sha256::of(moved).into(),
             content_sha256: None,
-            crc32c: None,
             blocks: None,
             ..archived.clone()
         };

@@ -64,8 +64,7 @@ fn is_large_and_complete(inputs: &PlanInputs<'_>) -> bool {
     let is_intact = !inputs.is_catalog_damaged
         && catalog.lost_records().next().is_none()
         && catalog.pieces().all(|(_, piece)| !catalog.is_damaged(&piece.stored.path));
-    catalog.is_format_2()
-        && catalog.totals().objects > OPEN_READS_INDEX_MAX
+    catalog.totals().objects > OPEN_READS_INDEX_MAX
         && catalog.lack(inputs.timeline(), inputs.chosen.revision).is_none()
         && is_intact
         // only the index tells which of several private keys are needed

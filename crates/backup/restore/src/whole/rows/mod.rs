@@ -119,8 +119,6 @@ pub struct RowsPlan {
     pub bytes: u64,
     /// The collections that get messages.
     pub collections: Vec<ReplayedCollection>,
-    /// Always false. It stays for those who read it in JSON.
-    pub is_unverified: bool,
     /// Whether the queue's present content is renamed first.
     pub moves_aside: bool,
     /// If the old queue was read: the time up to which changes of collections are known.

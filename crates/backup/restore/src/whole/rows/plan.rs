@@ -400,7 +400,6 @@ impl PreparedRows {
             files: files.len() as u64,
             bytes: files.iter().map(|one| one.file.stored.len).sum(),
             collections: named.collect(),
-            is_unverified: false,
             moves_aside: self.moves_aside,
             keys_until_ms: self.archived.rescued.as_ref().map(|_| self.archived.keys_until_ms),
             rescued_from: rescued.map(|rescued| rescued.from.to_string()),

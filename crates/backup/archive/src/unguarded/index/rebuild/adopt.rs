@@ -286,7 +286,7 @@ impl Adoption<'_> {
 
     /// Reads a file. Returns `None` if it is gone or can't be decoded.
     async fn measure(&self, source: &SourcePath, path: StoredPath) -> Result<Option<Entry>> {
-        match read_entry(self.bucket, self.keys, self.catalog.format(), source, &path).await {
+        match read_entry(self.bucket, self.keys, source, &path).await {
             Ok(entry) => Ok(Some(entry)),
             Err(error)
                 if error.kind == ErrorKind::Storage(storage::ErrorKind::NoMatchingKey)
@@ -324,14 +324,8 @@ fn end_superseded_uses(index: &mut Index, source: &SourcePath) {
     index.take(std::iter::once(removal).chain(versions.into_iter().map(Line::Mirrored)));
 }
 
-/// The entry of a file, without its age and uses. It has the hashes that a copy gets in an archive of this format.
-async fn read_entry(
-    bucket: &Bucket,
-    keys: &Identities,
-    format: u32,
-    source: &SourcePath,
-    path: &StoredPath,
-) -> Result<Entry> {
+/// The entry of a file, without its age and uses. It has the hashes that a new copy gets.
+async fn read_entry(bucket: &Bucket, keys: &Identities, source: &SourcePath, path: &StoredPath) -> Result<Entry> {
     let reading = bucket.read_stream(path.as_str(), ByteRange::ALL).await?;
     let stored_hash = Arc::new(Mutex::new(BothHashers::new()));
     let shared_hash = stored_hash.clone();
@@ -347,14 +341,13 @@ async fn read_entry(
         hash.update(&part);
     }
 
-    let kind = choose_hash_kind(format, len);
+    let kind = choose_hash_kind(len);
     let stored_hash = stored_hash.lock().unwrap_or_else(PoisonError::into_inner).finish(kind);
     Ok(Entry {
         source: source.clone(),
         len,
         hash: hash.finish(kind),
         content_sha256: (kind == HashKind::Blake3).then(|| Sha256(hash.finish(HashKind::Sha256).bytes())),
-        crc32c: None,
         blocks: None,
         stored: Stored { path: path.clone(), len: reading.len, hash: stored_hash, locked_until_ms: None },
         lived_ms: Default::default(),
