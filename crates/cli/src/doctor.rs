@@ -64,7 +64,7 @@ pub(super) struct Args {
     #[arg(long, value_name = "FILE", conflicts_with = "cluster")]
     snapshot: Option<PathBuf>,
     /// Output format
-    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    #[arg(short = 'w', long, value_enum, default_value = "text")]
     output: Output,
 }
 

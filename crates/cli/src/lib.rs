@@ -14,6 +14,8 @@ mod config;
 mod console;
 mod doctor;
 mod local_store;
+#[cfg(test)]
+mod manual_tests;
 mod memory;
 mod milvus_backup;
 mod mirror;

@@ -148,20 +148,8 @@ fn to_json(assessment: &Assessment, verdict: &Protection, now: UnixMillis) -> Va
     let mut value = protection::machine(verdict, now);
     value["ok"] = (assessment.answer_for(Judge::Check) == Answer::Yes).into();
     value["problems"] = json!(list_problems(assessment));
-    value["archive_only"] = false.into();
-
-    let mut lost_writes = Vec::new();
-    for finding in &assessment.findings {
-        match finding {
-            Finding::Store(StoreFault::Unreadable(_)) => value["archive_only"] = true.into(),
-            Finding::WritesUnconfirmed(check) if !check.is_of_restore() => lost_writes.push(describe(finding)),
-            Finding::QueueGap { after_ms, cause, .. } => {
-                value["queue_loss"] = json!({"after_ms": after_ms, "cause": cause})
-            }
-            _ => {}
-        }
-    }
-    value["lost_writes"] = lost_writes.into();
+    let is_store_unread = |finding: &Finding| matches!(finding, Finding::Store(StoreFault::Unreadable(_)));
+    value["archive_only"] = assessment.findings.iter().any(is_store_unread).into();
     value
 }
 

@@ -6,6 +6,7 @@ use eyrie_agent::assessment::assess_without_age;
 use eyrie_archive::{Archive, ChosenPoint};
 use eyrie_basics::UnixMillis;
 use eyrie_catalog::assessment::{Evidence, Finding, Judge};
+use eyrie_catalog::limits::FORMAT;
 use eyrie_catalog::rows::{RowSpan, RowVerdict};
 use eyrie_catalog::{
     Catalog, Installation, Installations, MissingData, PointInTime, Reading, RevisionPoint, RevisionRange, Timeline,
@@ -184,13 +185,9 @@ fn text(archive: &Archive, reading: &Reading, installed: &BTreeMap<TimelineId, I
         let state = replica.position.map(|position| format!("as of {}", moment(position.at_ms.0)));
         page += &format!("  replica of archive {}, {}\n", replica.of, state.as_deref().unwrap_or("not copied yet"));
     }
-    let format = catalog.format();
-    let newest = eyrie_catalog::limits::FORMAT;
-    if format < newest {
-        page += &format!(
-            "  format {format}; `{migrate}` describes the move to format {newest}\n",
-            migrate = command!("migrate --dry-run")
-        );
+    if catalog.needs_migration() {
+        let format = catalog.format();
+        page += &format!("  format {format}; the next command that writes migrates the archive to format {FORMAT}\n");
     }
     let totals = catalog.totals();
     page += &format!("  {}, {} stored\n", plural(totals.objects, "object"), byte_size(totals.stored_bytes));

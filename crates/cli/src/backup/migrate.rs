@@ -2,7 +2,7 @@
 
 use eyrie_agent::assessment::quote;
 use eyrie_archive::Result;
-use eyrie_capture::maintenance::migrate::migrate;
+use eyrie_capture::maintenance::requests;
 use eyrie_catalog::limits::FORMAT;
 use eyrie_text::command;
 use serde_json::json;
@@ -15,7 +15,7 @@ use super::{DONE, Output};
 Common tasks:
   Preview the migration:   eyrie backup migrate --dry-run
 
-The migration writes one record, copies nothing, needs no private key, and works while a backup is running.
+The migration writes one record, copies nothing, and needs no private key.
 The migration cannot be undone.
 
 Exit code: 0 the archive has the newest format, 1 failed (run the command again), 2 nothing was done.")]
@@ -34,7 +34,8 @@ impl Migrate {
         let (config, archive) = self.settings.archive()?;
         let from = archive.read_catalog().await?.whole_but_checkpoints()?.format();
         if from < FORMAT && !self.dry_run {
-            migrate(&archive).await?;
+            // each writer migrates when it takes over
+            requests::record(&archive, Vec::new()).await?;
         }
 
         let replicas: Vec<&str> = config.replicas.iter().map(|replica| replica.name.as_str()).collect();
@@ -63,13 +64,13 @@ impl Migrate {
         }
 
         format!(
-            "The archive in {archive} has format {from}. One record moves it to format {FORMAT}; no file is copied or \
-             changed.\n\
+            "The archive in {archive} has format {from}. The next command that writes moves it to format {FORMAT} with \
+             one record; no file is copied or changed.\n\
              This cannot be undone. Releases that do not support format {FORMAT} then cannot use the archive, not even \
              to restore older points in time. After a downgrade to such a release, you would have to start a new \
              archive.\n\
              First upgrade Eyrie on every host that backs up or restores.\n{replicas}\
-             Nothing was changed. To migrate, run {}\n",
+             Nothing was changed. To migrate now, run {}\n",
             quote(command!("migrate"))
         )
     }

@@ -182,7 +182,7 @@ enum Command {
     Export(Box<export::Export>),
     /// Test a restore in a temporary directory and report RPO and RTO
     Drill(Box<drill::Drill>),
-    /// Move the archive to the newest format, which is cheaper and faster; earlier releases then cannot use the archive
+    /// Move the archive to the newest format now, as any command does before it writes
     Migrate(migrate::Migrate),
     /// Rebuild a lost catalog from the archive's other files
     Rebuild(rebuild::Rebuild),

@@ -209,7 +209,7 @@ fn point() -> RequestedPoint {
 fn find_producers(remedy: &Remedy) -> &'static [Typed] {
     use Remedy::*;
     match remedy {
-        Step(_) | Commands(_) | Verify | RepairIndex | RepairData | TakeSnapshot | ChooseListedPoint | Migrate => {
+        Step(_) | Commands(_) | Verify | RepairIndex | RepairData | TakeSnapshot | ChooseListedPoint => {
             &[WHOLE, RECOVER, DRILL, OPEN, COLLECTION, EXPORT, UNDO]
         }
         RecordIndexDamage
@@ -250,7 +250,6 @@ fn list_remedies() -> Vec<Remedy> {
         RepairData,
         TakeSnapshot,
         ChooseListedPoint,
-        Migrate,
         RestoreAroundGap { is_bucket_used: true },
         RecordIndexDamage,
         ChooseSideOfLoss { before: point, is_partial: true, may_restore_collections: true },

@@ -182,11 +182,8 @@ struct QueueFlags {
     /// etcd is lost and its newest point in time is restored]
     #[arg(long, hide_short_help = true)]
     move_queue_aside: bool,
-    /// Has no effect: the messages of every release are replayed
-    #[arg(long, hide_short_help = true, hide = true)]
-    replay_unverified: bool,
     /// Give up the archived writes that Milvus had not flushed, and prepare the keys for an empty queue
-    #[arg(long, hide_short_help = true, conflicts_with_all = ["to_queue", "move_queue_aside", "replay_unverified"])]
+    #[arg(long, hide_short_help = true, conflicts_with_all = ["to_queue", "move_queue_aside"])]
     empty_queue: bool,
 }
 

@@ -28,7 +28,6 @@ pub(super) struct Settings {
     #[arg(
         long,
         help_heading = "Archive and source",
-        alias = "endpoints",
         value_name = "URL,...",
         value_delimiter = ',',
         hide_short_help = true

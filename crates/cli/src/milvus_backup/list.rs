@@ -23,9 +23,11 @@ pub(super) async fn list(context: &Context) -> Result<i32, Error> {
     let listed = store.list().await?;
     match context.output {
         Output::Json => listed.iter().for_each(|one| json(&machine(one))),
-        Output::Text if context.serves_scripts => super::scripts::print_names(&listed),
-        Output::Text if listed.is_empty() => out(&format!("No backups in {}.\n", store.bucket())),
-        Output::Text => out(&page(&listed)),
+        Output::Text => {
+            let own = if listed.is_empty() { format!("No backups in {}.\n", store.bucket()) } else { page(&listed) };
+            eprint!("{own}");
+            out(&super::scripts::list_names(&listed));
+        }
     }
     Ok(DONE)
 }
@@ -92,13 +94,12 @@ pub(super) async fn get(context: &Context, typed: &str) -> Result<i32, Error> {
         collection.partition_backups.iter_mut().for_each(|partition| partition.segment_backups.clear());
     }
     let text = match context.output {
-        Output::Text if context.serves_scripts => {
+        Output::Text => {
             let mut brief = json!(backup.info);
             brief["progress"] = backup.info.progress.into();
             brief["meta_size"] = store.measure_metadata(&name).await?.into();
             serde_json::to_string_pretty(&brief)
         }
-        Output::Text => serde_json::to_string_pretty(&backup.info),
         Output::Json => serde_json::to_string(&backup.info),
     };
     out(&format!("{}\n", text.unwrap_or_default()));

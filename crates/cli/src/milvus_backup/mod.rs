@@ -6,19 +6,22 @@ mod create;
 pub(crate) mod list;
 mod moving;
 mod restore;
+mod resume;
 mod salvage;
 mod scripts;
 mod secondary;
 mod server;
+mod switches;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use clap::{Parser, Subcommand};
-use eyrie_milvus_logical::config::{ConfigSources, Read, Settings, read};
+use clap::{CommandFactory, Parser, Subcommand};
+use eyrie_milvus_logical::config::{ConfigSources, Read, Settings, find_file, read};
+use eyrie_milvus_logical::restore::refuse_l0_compaction;
 use eyrie_milvus_logical::store::Store;
-use eyrie_milvus_logical::{Error, check, verify};
+use eyrie_milvus_logical::{Error, ErrorKind, check, verify};
 use eyrie_text::plural;
 use serde_json::json;
 
@@ -29,8 +32,6 @@ use crate::progress::{Output, Progress, ScopedReporter};
 const DONE: i32 = 0;
 /// Failed, or something was skipped.
 const FAILED: i32 = 1;
-/// Default paths of the configuration file.
-const USUAL: [&str; 2] = ["backup.yaml", "configs/backup.yaml"];
 
 /// Back up and restore Milvus collections through Milvus's API, compatible with milvus-backup and its format
 #[derive(Parser)]
@@ -49,7 +50,7 @@ The configuration is the backup.yaml of milvus-backup, version 1 or 2 (docs/milv
 Exit code: 0 success, 1 failed or incomplete (see the output), 2 invalid command line."
 )]
 pub(super) struct Arguments {
-    /// Configuration file [default: backup.yaml or configs/backup.yaml, if one exists]
+    /// Configuration file [default: backup.yaml, if it exists here, in $MILVUSCONF or in configs/]
     #[arg(long, global = true, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Override one configuration key; may be repeated
@@ -95,6 +96,19 @@ enum Command {
     Salvage(salvage::Salvage),
     /// Serve these commands as a REST API
     Server(server::Server),
+    /// Not supported
+    #[command(hide = true)]
+    L0compact(Unsupported),
+    /// Not supported
+    #[command(hide = true)]
+    Migrate(Unsupported),
+}
+
+/// The arguments of a command that only Zilliz's program has.
+#[derive(clap::Args)]
+struct Unsupported {
+    #[arg(hide = true, trailing_var_arg = true, allow_hyphen_values = true)]
+    arguments: Vec<OsString>,
 }
 
 #[derive(clap::Args)]
@@ -134,8 +148,6 @@ struct Delete {
 
 /// What all commands need.
 struct Context {
-    /// Whether the program was called under the name of Zilliz's.
-    serves_scripts: bool,
     began: Instant,
     settings: Settings,
     output: Output,
@@ -143,24 +155,33 @@ struct Context {
 
 /// Runs the command and returns the exit code.
 pub(crate) fn run(program: &str, args: Vec<OsString>) -> Exit {
-    let arguments: Arguments = crate::arguments::parse(program, args)?;
+    let arguments: Arguments = crate::arguments::parse(program, switches::remove_values(&Arguments::command(), args))?;
     let output = arguments.output;
     let fail = |error: Error| report_failure(output, &error.to_string(), error.kind.word());
+    match arguments.command {
+        Command::L0compact(_) => return Err(fail(refuse_l0_compaction())),
+        Command::Migrate(_) => return Err(fail(refuse_migration())),
+        _ => {}
+    }
     let read = configuration(&arguments).map_err(fail)?;
     for warning in &read.warnings {
         eprintln!("Warning: {warning}");
     }
-    if let Command::Config(config) = &arguments.command {
-        return Ok(config.run(&read, output));
+    match &arguments.command {
+        Command::Config(config) => return Ok(config.run(&read, output)),
+        Command::Check(check) if check.what.as_deref() == Some("config") => {
+            eprintln!("Warning: `check config` is now `config show`");
+            return Ok(config::show(&read, output));
+        }
+        _ => {}
     }
 
     let runtime = tokio::runtime::Runtime::new();
     let runtime = runtime.map_err(|error| report_failure(output, &format!("cannot start: {error}"), "start"))?;
-    let serves_scripts = program == "milvus-backup";
-    let context = Context { serves_scripts, began: Instant::now(), settings: read.settings, output };
+    let context = Context { began: Instant::now(), settings: read.settings, output };
     let code = runtime.block_on(async {
         match arguments.command {
-            Command::Check(check) => context.check(&check).await,
+            Command::Check(_) => context.check().await,
             Command::Create(create) => create.run(&context).await,
             Command::List => list::list(&context).await,
             Command::Get(one) => list::get(&context, &one.name).await,
@@ -170,11 +191,19 @@ pub(crate) fn run(program: &str, args: Vec<OsString>) -> Exit {
             Command::Salvage(salvage) => salvage.run(&context).await,
             Command::Move(moving) => moving.run(&context).await,
             Command::Server(server) => server.run(&context).await,
-            Command::Config(_) => Ok(DONE),
+            Command::Config(_) | Command::L0compact(_) | Command::Migrate(_) => Ok(DONE),
         }
     });
     runtime.shutdown_background();
     code.map_err(fail)
+}
+
+fn refuse_migration() -> Error {
+    Error::new(
+        ErrorKind::Unsupported,
+        "Eyrie does not have `migrate`, which uploads to Zilliz Cloud; nothing was changed",
+    )
+    .advise("use Zilliz's milvus-backup for that. To copy collections to another Milvus, use `move`")
 }
 
 /// Prints why the command failed.
@@ -187,7 +216,7 @@ fn report_failure(output: Output, why: &str, kind: &str) -> i32 {
 }
 
 fn configuration(arguments: &Arguments) -> Result<Read, Error> {
-    let usual = USUAL.iter().map(Path::new).find(|path| path.is_file());
+    let file = find_file(arguments.config.as_deref(), std::env::var_os("MILVUSCONF").as_deref().map(Path::new));
     let mut set = arguments.set.clone();
     let identity = arguments.identity.as_ref().map(|path| path.display().to_string());
     let limit = |limit: Option<u64>| limit.map(|limit| limit.to_string());
@@ -197,7 +226,7 @@ fn configuration(arguments: &Arguments) -> Result<Read, Error> {
         ("eyrie.requestsPerSecond", limit(arguments.requests_per_second)),
     ];
     set.extend(own.into_iter().filter_map(|(key, value)| Some(format!("{key}={}", value?))));
-    read(&ConfigSources::load(arguments.config.as_deref().or(usual), "", set)?)
+    read(&ConfigSources::load(file.as_deref(), "", set)?)
 }
 
 impl Context {
@@ -206,10 +235,7 @@ impl Context {
         Progress::new(verb, self.output).scoped()
     }
 
-    async fn check(&self, check: &Check) -> Result<i32, Error> {
-        if check.what.as_deref() == Some("config") {
-            eprintln!("Warning: `check config` is now `config show`");
-        }
+    async fn check(&self) -> Result<i32, Error> {
         let seen = check::check(&self.settings).await?;
         let event = json!({
             "event": "checked", "milvus": seen.milvus, "storage": seen.storage,

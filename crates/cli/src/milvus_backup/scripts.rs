@@ -1,22 +1,19 @@
-//! The output under the name `milvus-backup`, where scripts expect that of Zilliz's program. Eyrie's own explanations then
-//! go to the standard error.
+//! The standard output, which scripts expect to be that of Zilliz's program. Eyrie's own explanations go to the standard
+//! error.
 
 use eyrie_milvus_logical::store::{Listed, State};
 use serde_json::Value;
 
 use super::Context;
-use crate::output::out;
 use crate::progress::Output;
 
 impl Context {
-    /// Prints the result of a command: as JSON, as Eyrie's own text, or as the one that scripts expect.
+    /// Prints the result of a command: as JSON, or as Eyrie's own text and the one that scripts expect.
     pub(super) fn print_result(&self, event: &Value, own: &str, for_scripts: &str) {
-        if self.serves_scripts && self.output == Output::Text {
+        if self.output == Output::Text {
             eprint!("{own}");
-            out(for_scripts);
-        } else {
-            self.output.print(event, own);
         }
+        self.output.print(event, for_scripts);
     }
 
     /// The last line after a successful `create` or `restore`.
@@ -25,14 +22,8 @@ impl Context {
     }
 }
 
-/// Prints a name on each line. A script that keeps the newest backups must not count an incomplete one among them.
-pub(super) fn print_names(listed: &[Listed]) {
-    let mut page = ">> Backups:\n".to_owned();
-    for one in listed {
-        match one.state {
-            State::Whole => page += &format!("{}\n", one.name),
-            _ => eprint!("Not listed: {}", super::list::page(std::slice::from_ref(one))),
-        }
-    }
-    out(&page);
+/// A name on each line. A script that keeps the newest backups must not count an incomplete one among them.
+pub(super) fn list_names(listed: &[Listed]) -> String {
+    let complete = listed.iter().filter(|one| matches!(one.state, State::Whole));
+    format!(">> Backups:\n{}", complete.map(|one| format!("{}\n", one.name)).collect::<String>())
 }

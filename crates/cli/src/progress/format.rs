@@ -34,7 +34,7 @@ impl Output {
 /// A command gets the flag with `#[command(flatten)]`.
 impl clap::Args for Output {
     fn augment_args(command: Command) -> Command {
-        let flag = Arg::new("output").short('w').long("output").alias("write-out");
+        let flag = Arg::new("output").short('w').long("output");
         let flag = flag.value_name("OUTPUT").value_parser(clap::value_parser!(Output)).default_value("text");
         command.arg(flag.help("Output format").help_heading(None::<&str>))
     }

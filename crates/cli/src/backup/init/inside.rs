@@ -59,8 +59,7 @@ pub(super) fn check(site: &dyn Site, files: &AgentFiles, checks: Checks) -> eyri
     parse(&if checks.in_agent { site.eyrie().output(&args, &request)? } else { site.run_temporary(&args, &request)? })
 }
 
-/// The `/status` at the agent's address, with `has_queue`. It also has `has_for_init` and `expected_backup_id`, unless the
-/// installed release is too old for them.
+/// The `/status` at the agent's address, with `has_queue` and `expected_backup_id`.
 pub(super) fn status(site: &dyn Site, files: &AgentFiles) -> eyrie_deployment::Result<Value> {
     parse(&site.eyrie().output(&["backup", "init", "--inside=status"], &request(site, files, Checks::default()))?)
 }
@@ -168,7 +167,6 @@ fn read_status(config: &Config) -> std::io::Result<Value> {
     let mut status: serde_json::Map<String, Value> = serde_json::from_str(body)?;
     let has_queue = config.milvus.as_ref().is_some_and(|milvus| milvus.queue.is_some());
     status.insert("has_queue".to_owned(), has_queue.into());
-    status.insert("has_for_init".to_owned(), true.into());
     status.insert("expected_backup_id".to_owned(), eyrie_agent::identify_backup(config).into());
     Ok(status.into())
 }

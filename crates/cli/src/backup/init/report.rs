@@ -195,14 +195,8 @@ fn describe_bound(prepared: &Prepared, archives_queue: bool) -> (String, Option<
     if archives_queue {
         return ("a restore can lose the writes of the last few seconds".to_owned(), None);
     }
-    let unreadable = prepared
-        .findings
-        .unreadable_queue
-        .as_ref()
-        .map(|cause| format!("{cause}; fix the cause, then run the same command with --replace"));
-    let cause = prepared.site.milvus().queue_obstacle.clone().or(unreadable);
-    let cause =
-        format!("the message queue is not archived ({})", cause.as_deref().unwrap_or("`milvus.queue` is not set"));
+    let cause = prepared.site.milvus().queue_obstacle.as_deref().unwrap_or("`milvus.queue` is not set");
+    let cause = format!("the message queue is not archived ({cause})");
 
     let config = parse_config(&prepared.files.config);
     let Some(limit) = config["milvus"]["max-unflushed"].as_str() else {

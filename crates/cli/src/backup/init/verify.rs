@@ -81,8 +81,8 @@ pub(super) fn verify(site: &dyn Site, files: &AgentFiles, start: Start) -> Resul
         facts::note("Drill     the last test restore succeeded");
         status
     } else if has_key {
-        drill(site, status["has_for_init"] == true && !is_verbose())?;
-        wait_for_drill_result(site, files, start.is_new)?
+        drill(site, !is_verbose())?;
+        wait_for_drill_result(site, files)?
     } else {
         status
     };
@@ -139,7 +139,7 @@ fn wait_for_point(site: &dyn Site, files: &AgentFiles, is_new: bool) -> Result<(
         let mut status = Value::Null;
         let pending = match site.state()? {
             AgentState::Running => match inside::status(site, files) {
-                Ok(read) if !is_of_other_agent(&read, is_new) => {
+                Ok(read) if !is_of_other_agent(&read) => {
                     status = read;
                     find_pending(&status)
                 }
@@ -164,7 +164,7 @@ fn wait_for_point(site: &dyn Site, files: &AgentFiles, is_new: bool) -> Result<(
         let pending = match pending {
             Some(pending) => pending,
             // the archive itself must confirm what the agent says
-            None => match check_archive(site, status["has_for_init"] == true)? {
+            None => match check_archive(site)? {
                 (true, checked) => return Ok((status, checked.stdout)),
                 (false, checked) => {
                     checked.stdout.lines().next().map_or_else(|| checked.error_summary(), str::to_owned)
@@ -190,11 +190,9 @@ fn wait_for_point(site: &dyn Site, files: &AgentFiles, is_new: bool) -> Result<(
     }
 }
 
-/// The agent of another Milvus can have the address. An agent of an earlier release has no ID; it cannot be the new one.
-fn is_of_other_agent(status: &Value, is_new: bool) -> bool {
-    let found = &status["backup_id"];
-    let expected = &status["expected_backup_id"];
-    expected.is_string() && found != expected && (found.is_string() || is_new)
+/// The agent of another Milvus can have the address.
+fn is_of_other_agent(status: &Value) -> bool {
+    !status["backup_id"].is_string() || status["backup_id"] != status["expected_backup_id"]
 }
 
 fn describe_other_agent() -> Error {
@@ -205,15 +203,10 @@ fn describe_other_agent() -> Error {
 }
 
 /// Runs `check`. It also passes while the backup only waits for Milvus: after a restore, the agent starts first.
-fn check_archive(site: &dyn Site, has_for_init: bool) -> Result<(bool, Output)> {
+fn check_archive(site: &dyn Site) -> Result<(bool, Output)> {
     let config = site.layout().config.to_string_lossy();
-    let mut args = vec!["backup", "check", "--config", &config];
-    args.extend(has_for_init.then_some(FOR_INIT));
-    let checked = site.eyrie().output(&args, b"")?;
-
-    // an agent of an earlier release says that only in its first word
-    let is_waiting = !has_for_init && checked.stdout.starts_with("WAITING");
-    Ok((checked.code == Some(0) || is_waiting, checked))
+    let checked = site.eyrie().output(&["backup", "check", "--config", &config, FOR_INIT], b"")?;
+    Ok((checked.code == Some(0), checked))
 }
 
 /// What keeps this status from being that of a complete and current backup.
@@ -279,11 +272,11 @@ fn drill(site: &dyn Site, is_brief: bool) -> Result<()> {
 }
 
 /// The agent reads the result from the archive, and only then ends the alarm of an earlier drill.
-fn wait_for_drill_result(site: &dyn Site, files: &AgentFiles, is_new: bool) -> Result<Value> {
+fn wait_for_drill_result(site: &dyn Site, files: &AgentFiles) -> Result<Value> {
     let deadline = Instant::now() + ALARM_LIMIT;
     loop {
         let status = inside::status(site, files)?;
-        if is_of_other_agent(&status, is_new) {
+        if is_of_other_agent(&status) {
             return Err(describe_other_agent());
         }
         let is_sound = status["healthy"] == true || is_only_the_source_critical(&status);
@@ -333,15 +326,12 @@ mod tests {
     }
 
     #[test]
-    fn a_status_without_an_id_counts_only_for_an_earlier_release() {
+    fn only_a_status_with_the_expected_id_counts() {
         let is_other = |found: Option<&str>, expected: Option<&str>| {
-            let status = json!({"backup_id": found, "expected_backup_id": expected});
-            [false, true].map(|is_new| is_of_other_agent(&status, is_new))
+            is_of_other_agent(&json!({"backup_id": found, "expected_backup_id": expected}))
         };
-        assert_eq!(is_other(Some("own"), Some("own")), [false, false]);
-        assert_eq!(is_other(Some("other"), Some("own")), [true, true]);
-        assert_eq!(is_other(None, Some("own")), [false, true], "the program was upgraded");
-        assert_eq!(is_other(None, None), [false, false], "the image is of an earlier release");
+        assert!(!is_other(Some("own"), Some("own")));
+        assert!(is_other(Some("other"), Some("own")) && is_other(None, Some("own")) && is_other(None, None));
     }
 
     #[test]

@@ -75,9 +75,6 @@ pub(super) struct Open {
     /// Prepare Milvus's keys for an empty message queue of the source's type, instead of rocksmq
     #[arg(long)]
     same_queue_type: bool,
-    /// Has no effect: the messages of every release are replayed
-    #[arg(long, hide = true)]
-    replay_unverified: bool,
     /// Continue even if objects are missing or damaged, or keys are of an unknown kind
     #[arg(long)]
     partial: bool,

@@ -12,8 +12,6 @@ use eyrie_deployment::{Error, ErrorKind, Result};
 
 use self::plan::RelayedCommand;
 pub(super) use self::plan::{add_flags, find_verb};
-use super::init::KEY_FILE;
-use super::settings::identities;
 use super::{FAILED, OrExit, Output, REFUSED, print_error};
 use crate::Exit;
 use crate::config::HOST_CONFIG;
@@ -66,12 +64,12 @@ pub(super) fn run_beside_agent(args: &[OsString]) -> Exit<()> {
 /// The Milvus in Kubernetes for which `init` ran in this folder, unless `EYRIE_CONFIG` names another Milvus.
 ///
 /// # Errors
-/// There are several, or the cluster does not respond.
+/// There are several, or their list cannot be read.
 pub(super) fn find_installation() -> Result<Option<Installation>> {
     if crate::config::read_variable().is_some() {
         return Ok(None);
     }
-    let mut found = Installation::of_folder(Path::new("."))?;
+    let found = Installation::of_folder(Path::new("."))?;
     if let Some(installation) = &found
         && Path::new(HOST_CONFIG).exists()
     {
@@ -81,14 +79,6 @@ pub(super) fn find_installation() -> Result<Option<Installation>> {
             "add `{}` or `--config {HOST_CONFIG}`. If you have moved to Kubernetes, move that file away",
             installation.format_flags()
         )));
-    }
-
-    let is_unconfigured = found.is_none() && crate::config::locate().is_none();
-    if is_unconfigured && let Ok(keys) = identities(&[KEY_FILE.into()]) {
-        let public_keys: Vec<String> = keys.recipients().iter().map(ToString::to_string).collect();
-        found = Installation::of_keys(&public_keys).map_err(|error| {
-            error.or_advise("if Milvus is not in this Kubernetes cluster, pass --config FILE or --archive ADDRESS")
-        })?;
     }
     Ok(found.inspect(|installation| eprintln!("Using the Milvus {installation}")))
 }

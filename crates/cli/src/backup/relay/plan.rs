@@ -37,10 +37,9 @@ const RELAYED: [&str; 19] = [
 /// The commands among them that need the private key.
 const READ_CONTENT: [&str; 8] = ["history", "undo", "restore", "heal", "diff", "ls", "verify", "drill"];
 /// With these flags, the user has chosen another archive, or programs and places of this machine.
-const OF_THIS_MACHINE: [&str; 12] = [
+const OF_THIS_MACHINE: [&str; 11] = [
     "--archive",
     "--etcd",
-    "--endpoints",
     "--bucket",
     "--scratch",
     "--milvus",
@@ -51,11 +50,6 @@ const OF_THIS_MACHINE: [&str; 12] = [
     "--from-config",
     "--milvus-address",
 ];
-/// Runs `status` with the script's arguments. An image of release 0.3.0 has only `check`.
-const STATUS_SCRIPT: &str = "\
-    if eyrie backup status --help >/dev/null 2>&1; then exec eyrie backup status \"$@\"; fi; \
-    echo 'The agent has an earlier release of Eyrie, so this is the result of its `eyrie backup check`.' >&2; \
-    exec eyrie backup check \"$@\"";
 
 /// A command that can run beside the agent.
 pub(super) struct RelayedCommand {
@@ -91,11 +85,7 @@ impl RelayedCommand {
             has_terminal: std::io::stdin().is_terminal() && std::io::stdout().is_terminal(),
             ..Needs::default()
         };
-        let program = match verb {
-            "status" => vec!["sh", "-c", STATUS_SCRIPT, "eyrie"],
-            _ => vec!["eyrie", "backup", verb],
-        };
-        let mut relayed: Vec<String> = program.into_iter().map(str::to_owned).collect();
+        let mut relayed = ["eyrie", "backup", verb].map(str::to_owned).to_vec();
         let mut release = None;
         let mut context = None;
         let mut names_local_config = false;
@@ -167,9 +157,9 @@ pub(super) fn check_local_flags(words: &[&str]) -> Result<()> {
 
 /// The format that the words request.
 pub(super) fn find_output(words: &[&str]) -> Output {
-    let is_joined = |word: &&str| ["-wjson", "-w=json", "--output=json", "--write-out=json"].contains(word);
-    let is_json = words.iter().any(is_joined)
-        || words.windows(2).any(|pair| matches!(pair, ["-w" | "--output" | "--write-out", "json"]));
+    let is_joined = |word: &&str| ["-wjson", "-w=json", "--output=json"].contains(word);
+    let is_json =
+        words.iter().any(is_joined) || words.windows(2).any(|pair| matches!(pair, ["-w" | "--output", "json"]));
     if is_json { Output::Json } else { Output::Text }
 }
 
