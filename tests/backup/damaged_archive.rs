@@ -9,6 +9,7 @@ use eyrie_test_support::{assert_says, says};
 use eyrie_tests::backup::run_concurrently;
 use eyrie_tests::files::paths_below;
 use eyrie_tests::place::wait_until;
+use eyrie_tests::records::replace_object;
 use eyrie_tests::small_milvus::{FLUSHED, SmallMilvus, log_name};
 
 use crate::backup::holds::{SHORT_RETENTION, snapshot_with};
@@ -66,15 +67,15 @@ fn a_file_that_is_put_back_is_no_longer_damage() -> Result<()> {
 }
 
 #[test]
-fn heavy_zeros_that_an_earlier_release_has_archived_are_not_restored() -> Result<()> {
+fn zeros_that_an_earlier_release_has_archived_are_not_restored() -> Result<()> {
     for len in [500, 2 << 20] {
         let milvus = SmallMilvus::start()?;
         let log = log_name(1, 1000);
         milvus.flush(1)?;
+        milvus.write_object(&log, vec![2; len])?;
+        milvus.backup_ok("take")?;
         milvus.write_object(&log, vec![0; len])?;
-        let mut take = std::process::Command::new(eyrie_tests::peers::eyrie_0_1()?);
-        let taken = take.args(["backup", "take", "--config", "eyrie.yaml"]).current_dir(milvus.path("")).output()?;
-        ensure!(taken.status.success(), "{taken:?}");
+        replace_object(&milvus.path("archive"), &log, &vec![0; len])?;
 
         for target in ["--to-bucket ./new-bucket", "--into-existing"] {
             let refused = milvus.backup(&format!("restore --data-dir new {target}"))?;

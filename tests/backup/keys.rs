@@ -238,22 +238,11 @@ fn a_removal_says_which_files_the_remaining_key_cannot_read() -> Result<()> {
 }
 
 #[test]
-fn an_archive_of_format_1_is_rotated_after_its_migration() -> Result<()> {
-    let milvus = SmallMilvus::start()?;
-    let old = keygen(&milvus, "old")?;
-    let new = keygen(&milvus, "new")?;
-    let file = milvus.path("eyrie.yaml");
-    let archive = milvus.path("archive").display().to_string();
-    fs::write(&file, fs::read_to_string(&file)?.replace(&archive, &format!("{{url: {archive}, format: 1}}")))?;
-    milvus.flush(1)?;
-    milvus.backup_ok(&format!("take --recipient {old}"))?;
-    milvus.configure("")?;
+fn the_keys_of_a_replica_follow_its_origin() -> Result<()> {
+    let (milvus, old, new) = with_backup()?;
     milvus.backup_ok("copy --to ./replica")?;
 
     let rotate = format!("keys rotate --from {old} --to {new} --identity old");
-    let refusal = run_refused(&milvus, &rotate)?;
-    assert!(refusal.contains("eyrie backup migrate"), "{refusal}");
-    milvus.backup_ok("migrate")?;
     milvus.backup_ok(&rotate)?;
     milvus.backup_ok("copy --to ./replica")?;
     assert_says!(run_refused(&milvus, &format!("{rotate} --archive ./replica"))?, "is_a_replica");

@@ -195,15 +195,10 @@ fn shards_refuse_what_they_cannot_do() -> Result<()> {
     }
     let config = fs::read_to_string(milvus.path("eyrie.yaml"))?;
     let without_bucket: Vec<&str> = config.lines().filter(|line| !line.starts_with("milvus")).collect();
-    let first_format = config.replace("archive: ", "archive:\n  format: 1\n  url: ");
-    let refuse = |config: String| -> Result<String> {
-        fs::write(milvus.path("eyrie.yaml"), config)?;
-        let refusal = milvus.backup("take --shard 1/2")?;
-        ensure!(refusal.code == 2, "{}", refusal.text);
-        Ok(refusal.text)
-    };
-    assert_says!(refuse(without_bucket.join("\n"))?, "bucket_not_set");
-    assert_says!(refuse(first_format)?, "needs_format", 2);
+    fs::write(milvus.path("eyrie.yaml"), without_bucket.join("\n"))?;
+    let refusal = milvus.backup("take --shard 1/2")?;
+    ensure!(refusal.code == 2, "{}", refusal.text);
+    assert_says!(refusal.text, "bucket_not_set");
     ensure!(!milvus.path("archive").exists());
     Ok(())
 }

@@ -3,6 +3,7 @@
 mod heavy;
 mod input_files;
 mod manual;
+mod manual_names;
 mod other_sites;
 mod outputs;
 mod reference;

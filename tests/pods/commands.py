@@ -7,7 +7,6 @@ Runs within `cluster exec`.
 import os
 import re
 import shlex
-import shutil
 import signal
 import subprocess
 import tempfile
@@ -112,9 +111,6 @@ with tempfile.TemporaryDirectory() as folder:
     eyrie("init", "--kubernetes", f"{NAMESPACE}/r", "--archive", "s3://backups/milvus")
     assert "Milvus is protected." in eyrie("status")
     check_undo(rows)
-
-    # release 0.3.0 has left only the key in this folder
-    shutil.rmtree("eyrie-backup")
     check_heal()
     check_restore(rows)
     check_interruption()

@@ -1,5 +1,4 @@
-//! What earlier releases offered and wrote. `README.md` describes the fixtures beside these tests.
+//! What earlier releases have stored, and the upgrade from the newest one. `README.md` describes the fixtures.
 
 mod heavy;
-mod interface;
 mod stored_data;

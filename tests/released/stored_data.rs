@@ -1,13 +1,9 @@
-//! What an earlier release offered is still there, and what it wrote opens, whole, and goes on: a data directory, an archive, a
-//! logical backup and the settings of both. `tests/released/` has a folder for each release, written by its program on a
-//! real Milvus:
-//!
-//! ```sh
-//! EYRIE_BIN=RELEASE EYRIE_WRITE=$PWD/tests/released/NUMBER scripts/test --run-ignored only write_what_a_release_has
-//! ```
+//! What an earlier release wrote opens completely, and can be continued: a data directory, an archive, a logical backup and
+//! the settings of both. `tests/released/` has a folder for each release, written by its program on a real Milvus.
 
-mod archive_formats;
+pub(super) mod archive_formats;
 mod undo_journal;
+mod upkeep;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -19,10 +15,11 @@ use eyrie_tests::binaries::{Program, source_dir};
 use eyrie_tests::milvus::{Milvus, Storage, queue_setting};
 use eyrie_tests::place::Place;
 use eyrie_tests::store::{Setup, Store};
-use eyrie_tests::surface::{self, Surface};
 use eyrie_tests::verdict::Verdict;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+
+use self::upkeep::Upkeep;
 
 /// How long one command may take.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -30,7 +27,6 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const PORT: u16 = 2379;
 /// The files of a release's folder.
 const FILES: &str = "files.tar.zst";
-const SURFACE: &str = "surface.json";
 /// Questions to the store whose answers stay as they are from release to release.
 const QUESTIONS: [&[&str]; 5] = [
     &["get", "", "--prefix", "--write-out", "fields"],
@@ -52,6 +48,8 @@ struct Known {
     rows: String,
     /// The same after further writes, which only the row log has. An archive with a row log is encrypted for `key`.
     unflushed_rows: Option<String>,
+    /// From 0.4.0 on.
+    upkeep: Option<Upkeep>,
 }
 
 impl Known {
@@ -66,40 +64,6 @@ fn files_of_earlier_releases_open_and_continue() -> Verdict {
     Ok(releases(FILES)?.iter().try_for_each(|file| open(file).with_context(|| file.display().to_string()))?)
 }
 
-#[test]
-fn commands_and_flags_of_earlier_releases_are_there() -> Verdict {
-    let now = surface()?;
-    let mut gone = Vec::new();
-    for file in releases(SURFACE)? {
-        let then: Surface = serde_json::from_slice(&std::fs::read(&file)?)?;
-        assert!(then.len() > 80, "{}: only {then:?}", file.display());
-        for (command, flags) in then {
-            match now.get(&command) {
-                Some(named) => {
-                    for flag in flags.difference(named) {
-                        if !accepts_hidden_flag(&command, flag)? {
-                            gone.push(format!("{command} {flag}"));
-                        }
-                    }
-                }
-                None => gone.push(command),
-            }
-        }
-    }
-    assert!(gone.is_empty(), "users may depend on these: {gone:#?}");
-    Ok(())
-}
-
-/// Whether the command still takes a flag that its help no longer shows. An unknown flag fails before `--help` is read.
-fn accepts_hidden_flag(command: &str, flag: &str) -> Result<bool> {
-    let program = Program::under_test()?;
-    let accepts = |flag: &str| {
-        let output = Command::new(&program.serve[0]).args(command.split(' ')).args([flag, "--help"]).output();
-        output.map(|output| output.status.success())
-    };
-    Ok(accepts(flag)? && !accepts("--no-such-flag")?)
-}
-
 /// This file of each release that has it.
 fn releases(file: &str) -> Result<Vec<PathBuf>> {
     let folders = std::fs::read_dir(source_dir().join("released"))?;
@@ -110,20 +74,21 @@ fn releases(file: &str) -> Result<Vec<PathBuf>> {
     Ok(all)
 }
 
-fn surface() -> Result<Surface> {
-    let program = Program::under_test()?;
-    surface::of(&|| Command::new(&program.serve[0]))
-}
-
-fn open(file: &Path) -> Result<()> {
-    let (root, place) = (tempfile::tempdir()?, Place::apart()?);
-    eyrie_tests::files::unpack(file, root.path())?;
-    let dir = root.path().join("released");
+/// Unpacks a release below `root`, and corrects the paths in its settings. Returns its folder.
+fn unpack(file: &Path, root: &Path) -> Result<(PathBuf, Known)> {
+    eyrie_tests::files::unpack(file, root)?;
+    let dir = root.join("released");
     let known: Known = serde_json::from_slice(&std::fs::read(dir.join("known.json"))?)?;
     for name in ["eyrie.yaml", "backup.yaml"] {
         let settings = std::fs::read_to_string(dir.join(name))?;
         std::fs::write(dir.join(name), settings.replace(text(&known.dir), text(&dir)))?;
     }
+    Ok((dir, known))
+}
+
+fn open(file: &Path) -> Result<()> {
+    let (root, place) = (tempfile::tempdir()?, Place::apart()?);
+    let (dir, known) = unpack(file, root.path())?;
     let eyrie = Backup::new(root.path(), &place);
     let config = ["--config", text(&dir.join("eyrie.yaml"))].map(str::to_owned);
     let backup = |args: &[&str]| eyrie.run(&[&args[..1], &[&config[0], &config[1]], &args[1..]].concat());
@@ -134,6 +99,7 @@ fn open(file: &Path) -> Result<()> {
     };
 
     // the archive, as it was written
+    known.upkeep.iter().try_for_each(|upkeep| upkeep.check_and_settle(&eyrie, &dir))?;
     ensure!(newest(&backup(&["list", "--output", "json"])?)? == (1, known.revision));
     backup(&["verify", "--read-data"])?;
     let objects = format!("file://{}", dir.join("milvus/objects").display());
@@ -151,6 +117,7 @@ fn open(file: &Path) -> Result<()> {
     backup(&["take"])?;
     let (timelines, revision) = newest(&backup(&["list", "--output", "json"])?)?;
     ensure!(timelines == 1 && revision > known.revision, "{timelines} timelines to revision {revision}");
+    known.upkeep.iter().try_for_each(|upkeep| upkeep.continue_replica(&eyrie, &dir, revision))?;
     store.stop()?;
 
     // all of it comes back, the old and the new, and Milvus goes on there
@@ -188,7 +155,6 @@ fn write_what_a_release_has() -> Verdict {
 fn write() -> Result<()> {
     let to = PathBuf::from(std::env::var_os("EYRIE_WRITE").context("EYRIE_WRITE names no folder")?);
     std::fs::create_dir_all(&to)?;
-    std::fs::write(to.join(SURFACE), serde_json::to_vec_pretty(&surface()?)?)?;
     let (root, place) = (tempfile::tempdir()?, Place::apart()?);
     let dir = root.path().join("released");
     std::fs::create_dir(&dir)?;
@@ -217,6 +183,7 @@ fn write() -> Result<()> {
     let mut tail = eyrie.tail(&["tail", "--config", text(&config)])?;
     tail.wait("full_taken", |_| true)?;
     milvus.session("more", "birds")?;
+    let first_revision = store.revision()?;
     let rows = milvus.session("digest", "birds")?;
     let args = ["create", "-n", "first"];
     let (code, said, told) = milvus_backup(&place, root.path(), &dir.join("backup.yaml"), &args, PATIENCE)?;
@@ -232,7 +199,8 @@ fn write() -> Result<()> {
     tail.wait("recoverable", |news| news["revision"].as_i64() >= Some(revision))?;
     tail.stop()?;
     eyrie.run(&["take", "--config", text(&config)])?;
-    let known = Known { dir: dir.clone(), revision, answers: answers(&store)?, rows, unflushed_rows };
+    let upkeep = Some(Upkeep::write(&eyrie, &dir, first_revision)?);
+    let known = Known { dir: dir.clone(), revision, answers: answers(&store)?, rows, unflushed_rows, upkeep };
     store.stop()?;
     std::fs::write(dir.join("known.json"), serde_json::to_vec_pretty(&known)?)?;
     // the queue stays, so that the row log can continue
@@ -243,14 +211,15 @@ fn write() -> Result<()> {
     tar(&["-I", "zstd -19", "-cf", text(&to.join(FILES)), "-C", text(root.path()), "released"])
 }
 
-/// Settings for an encrypted archive with a row log, and their private key.
+/// Settings for an encrypted archive with a row log and a replica, and their private key.
 fn write_encrypted_settings(eyrie: &Backup, dir: &Path) -> Result<()> {
     write_settings(dir)?;
     let made = eyrie.run(&["keygen", text(&dir.join("key"))])?;
     let recipient = made.split_whitespace().next().context("a public key")?;
     let section = format!("milvus: {{ queue: {{{}}}, ", queue_setting(&dir.join("milvus")));
     let settings = std::fs::read_to_string(dir.join("eyrie.yaml"))?.replace("milvus: { ", &section);
-    Ok(std::fs::write(dir.join("eyrie.yaml"), format!("{settings}recipients: [{recipient}]\n"))?)
+    let replicas = format!("replicas: [{{name: far, archive: {}}}]", dir.join("replica").display());
+    Ok(std::fs::write(dir.join("eyrie.yaml"), format!("{settings}recipients: [{recipient}]\n{replicas}\n"))?)
 }
 
 fn start(dir: &Path, data: &Path, place: &Place) -> Result<Store> {

@@ -146,6 +146,11 @@ pub fn run_concurrently<T: Send, const N: usize>(cases: [T; N], run: impl Fn(T) 
     })
 }
 
+/// Whether the JSON of a verdict has a finding with this code.
+pub fn has_finding(verdict: &Value, code: &str) -> bool {
+    verdict["findings"].as_array().is_some_and(|findings| findings.iter().any(|finding| finding["code"] == code))
+}
+
 /// The value of a series of a page of the agent's metrics: of the first one that has these labels, whatever others it has.
 pub fn value(page: &str, series: &str) -> Option<f64> {
     let (name, wanted) = name_and_labels(series);

@@ -48,16 +48,6 @@ impl Program {
         Ok(Program::eyrie(&peers::earlier_eyrie()?))
     }
 
-    /// Version 0.2.0 of Eyrie.
-    pub fn version_0_2() -> Result<Program> {
-        Ok(Program::eyrie(&peers::eyrie_0_2()?))
-    }
-
-    /// Version 0.1.0 of Eyrie.
-    pub fn version_0_1() -> Result<Program> {
-        Ok(Program::eyrie(&peers::eyrie_0_1()?))
-    }
-
     /// The newest release of upstream etcd.
     pub fn upstream() -> Result<Program> {
         Ok(Program::siblings(&peers::etcd()?))

@@ -26,6 +26,7 @@
 //! milvus     a real Milvus on a store
 //! fake_milvus    its API alone, with the collections that a test gives it
 //! recorded_milvus    the keys and objects of a stopped one
+//! records    records of an archive, written from the description of their format
 //! revisions  the revisions of a recording, repeated in a store
 //! small_milvus   a few keys and objects like those of Milvus, with a backup configuration
 //! rocksmq    a message queue that the real RocksDB writes
@@ -71,6 +72,7 @@ pub mod net;
 pub mod open_calls;
 pub mod place;
 pub mod recorded_milvus;
+pub mod records;
 pub mod retention_relay;
 pub mod revisions;
 pub mod rocksmq;

@@ -146,7 +146,7 @@ fn an_empty_member_joins_a_restored_majority() -> Result<()> {
 #[test]
 fn heavy_a_cluster_of_the_earlier_release_is_upgraded_and_then_heals() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let earlier = Cluster::start(&Program::version_0_1()?, dir.path(), 3, &[])?;
+    let earlier = Cluster::start(&Program::earlier()?, dir.path(), 3, &[])?;
     let program = Program::under_test()?;
     let upgraded = |pod: &Store| Setup { program: program.clone(), ..pod.setup.clone() }.flags(&[AUTO]);
     let mut set = StatefulSet { setups: earlier.members.iter().map(upgraded).collect(), pods: earlier.members };

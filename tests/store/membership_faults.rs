@@ -113,17 +113,15 @@ fn members_with_empty_disks_form_no_cluster_with_a_late_member_that_has_data() -
 }
 
 #[test]
-fn heavy_data_of_the_earlier_release_forms_no_cluster_with_a_later_founding() -> Verdict {
+fn data_of_a_release_without_marks_forms_no_cluster_with_a_later_founding() -> Verdict {
     let dir = tempfile::tempdir()?;
-    let mut cluster = Cluster::start(&Program::version_0_1()?, dir.path(), 3, &[])?;
+    let mut cluster = Cluster::start(&Program::under_test()?, dir.path(), 3, &[])?;
     cluster.etcdctl_ok(0, &["put", "first founding", ""])?;
     cluster.agree(&[0, 1, 2])?;
     cluster.members[2].kill9()?;
+    std::fs::remove_file(cluster.members[2].setup.data.join("peers"))?;
     cluster.members[..2].iter_mut().try_for_each(wipe)?;
 
-    for member in &mut cluster.members {
-        member.setup.program = Program::under_test()?;
-    }
     cluster.members[..2].iter_mut().try_for_each(Store::spawn_again)?;
     cluster.wait_ready()?;
     cluster.members[2].spawn_again()?;

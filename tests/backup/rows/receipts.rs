@@ -234,7 +234,7 @@ fn the_row_log_continues_in_a_queue_that_lost_its_end_and_the_lost_writes_are_na
     assert_says!(checked, "exactly_inserts_in_collection", 5, "birds");
 
     let json = queue.milvus.backup("check -w json")?.text;
-    ensure!(json.contains(r#""lost_writes":["Milvus"#), "{json}");
+    ensure!(json.contains(r#""code":"writes_unconfirmed""#), "{json}");
 
     let (_, cure) = checked.split_once("eyrie recover ").context("a cure")?;
     let point = cure.split([' ', '`']).take(4).collect::<Vec<_>>().join(" ");

@@ -13,6 +13,7 @@ use eyrie_tests::files::paths_below;
 use eyrie_tests::milvus::{Milvus, Storage, has_woodpecker};
 use eyrie_tests::minio::{self, Minio};
 use eyrie_tests::peers;
+use eyrie_tests::records::append_record;
 use eyrie_tests::revisions::{FIRST_COLLECTION, put_revisions};
 use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine};
 use serde_json::{Value, json};
@@ -181,18 +182,25 @@ fn keeping_woodpecker_for_a_bucket_without_its_files_is_warned_of() -> Result<()
 }
 
 #[test]
-fn heavy_an_archive_of_an_earlier_release_that_did_not_know_one_key_is_complete() -> Result<()> {
+fn an_archive_of_an_earlier_release_that_did_not_know_one_key_is_complete() -> Result<()> {
     let scene = Scene::unpack("2.6.3-rocksmq", false)?;
     scene.put_revisions("before")?;
     scene.put_revisions("from")?;
-    let earlier = peers::eyrie_0_1()?;
-    let (_, said) = scene.machine.try_run(&format!("'{}' backup take --config eyrie.yaml", earlier.display()))?;
-    ensure!(said.contains("meta/idTimestamp"), "{said}");
+    scene.backup("take")?;
+    let report_unknown = |key: &str| {
+        let cause = format!("the metadata is not understood, so objects may be missing: unknown key `{key}`");
+        let hole = json!({"from": 1, "to": null, "cause": cause, "objects": [], "count": 0});
+        append_record(&scene.machine.path("archive"), json!({ "hole_found": hole }))
+    };
+    report_unknown("by-dev/meta/idTimestamp")?;
 
     let restore = "restore -v --data-dir restored --to-bucket ./objects";
     assert_says!(scene.backup(restore)?, "objects_are_intact");
     scene.backup("take")?;
     ensure!(!scene.backup("list")?.contains("idTimestamp"));
+
+    report_unknown("by-dev/meta/other")?;
+    ensure!(scene.backup("list").is_err_and(|error| error.to_string().contains("meta/other")));
     Ok(())
 }
 
@@ -207,6 +215,16 @@ fn record_with_milvus_home() -> Result<()> {
     record_one(RECORDING_SCRIPT, &format!("{folder}/local.tar.zst"), Storage::Folder, &["MQ_TYPE=woodpecker"])
 }
 
+#[test]
+#[ignore = "it needs EYRIE_MILVUS_HOME, and writes to the folder that EYRIE_RECORDINGS names"]
+fn record_imports_with_milvus_home() -> Result<()> {
+    let folder = std::env::var("EYRIE_RECORDINGS").context("set EYRIE_RECORDINGS to a folder")?;
+    let file = format!("{folder}/imports-rocksmq.tar.zst");
+    let storage = Storage::At(minio::PORT, "a-bucket");
+    // Otherwise Milvus 3.0.7 and later use the earlier kind of imports in their first 90 seconds.
+    record_one("milvus_imports_recording.py", &file, storage, &["DATACOORD_IMPORT_ENABLEIMPORTV3=true"])
+}
+
 pub(super) fn record_one(script: &str, file: &str, storage: Storage, variables: &[&str]) -> Result<()> {
     let mut machine = Machine::new("unused", "unused")?;
     let minio = Minio::start(&machine.path(""), &machine.place)?;
@@ -215,6 +233,10 @@ pub(super) fn record_one(script: &str, file: &str, storage: Storage, variables: 
     // The size of a segment decides that of the Bloom filter of a clustered one.
     let variables = [variables, &["DATACOORD_SEGMENT_MAXSIZE=16"]].concat();
     let milvus = Milvus::start_tuned(&machine.path("milvus"), &machine.place, ENDPOINT, storage, &variables)?;
+    if storage != Storage::Folder {
+        let rows = Value::from_iter((100..120).map(|key| json!({"id": key, "vector": [key, 1]})));
+        machine.run(&format!("mkdir in && echo '{rows}' > in/rows.json && eyrie mirror in s3://a-bucket/in"))?;
+    }
     milvus.python(script, &[])?;
     drop(milvus);
 

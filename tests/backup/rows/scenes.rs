@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use eyrie_test_support::{assert_says, phrase, says};
+use eyrie_tests::backup::has_finding;
 use eyrie_tests::clock::now_ms;
 use serde_json::Value;
 
@@ -212,7 +213,7 @@ fn messages_that_were_dropped_unread_are_a_gap_until_milvus_has_flushed() -> Res
     queue.take_ok()?;
     let checked = check(&queue)?;
     ensure!(checked["answers"]["restore"] == "yes" && checked["answers"]["milvus"] == "unknown", "{checked}");
-    ensure!(checked["ok"] == false && checked["queue_loss"]["after_ms"].is_number(), "{checked}");
+    ensure!(checked["ok"] == false && has_finding(&checked, "queue_gap"), "{checked}");
     queue.milvus.backup_ok("acknowledge")?;
     ensure!(check(&queue)?["ok"] == true);
     queue.milvus.backup_ok(&format!("restore {}", queue.targets("new")))?;
@@ -231,7 +232,7 @@ fn an_upgrade_to_the_streaming_service_loses_no_delete_and_is_no_loss_of_the_que
     queue.take_ok()?;
 
     let checked = check(&queue)?;
-    ensure!(checked["ok"] == true && checked["queue_loss"].is_null(), "{checked}");
+    ensure!(checked["ok"] == true && !has_finding(&checked, "queue_gap"), "{checked}");
     let report = queue.milvus.backup_ok(&format!("restore {}", queue.targets("new")))?;
     ensure!(queue.read_writes("new-queue")?.contains(&delete), "{report}");
     Ok(())
@@ -268,7 +269,7 @@ fn an_upgrade_does_not_hide_an_earlier_loss_of_the_queue() -> Result<()> {
     queue.take()?;
     queue.take_ok()?;
     let checked = check(&queue)?;
-    ensure!(checked["queue_loss"]["after_ms"].is_number(), "{checked}");
+    ensure!(has_finding(&checked, "queue_gap"), "{checked}");
     Ok(())
 }
 
@@ -310,7 +311,7 @@ fn an_upgrade_does_not_hide_a_loss_of_the_queue_while_no_backup_ran() -> Result<
     queue.take()?;
     queue.take_ok()?;
     let checked = check(&queue)?;
-    ensure!(checked["queue_loss"]["after_ms"].is_number(), "{checked}");
+    ensure!(has_finding(&checked, "queue_gap"), "{checked}");
     Ok(())
 }
 

@@ -74,7 +74,7 @@ fn heavy_a_replica_has_the_log_and_members_that_are_restored_one_by_one_get_the_
     scene.lose_everything()?;
 
     let digest = || -> Result<Value> {
-        let plan = scene.machine.run(&format!("{RESTORE} --replay-unverified --dry-run -w json 2>/dev/null"))?;
+        let plan = scene.machine.run(&format!("{RESTORE} --dry-run -w json 2>/dev/null"))?;
         Ok(serde_json::from_str::<Value>(plan.lines().last().context("a plan")?)?["plan"]["becomes"].take())
     };
     let first = digest()?;

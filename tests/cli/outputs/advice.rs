@@ -32,8 +32,8 @@ const FLAGS_OF: [(&str, &[&str]); 13] = [
     ("crates/cli/src/backup/", &["backup", "serve"]),
 ];
 
-/// No help names them: `init` passes the first two to its agent, the third has no effect, and the others are aliases.
-const HIDDEN_FLAGS: [&str; 5] = ["--inside", "--for-init", "--replay-unverified", "--endpoints", "--write-out"];
+/// No help names them: `init` passes them to its agent.
+const HIDDEN_FLAGS: [&str; 2] = ["--inside", "--for-init"];
 
 /// A command ends with its quotation, its sentence or its line.
 static COMMAND: LazyLock<Regex> = LazyLock::new(|| {

@@ -72,7 +72,7 @@ fn one_command_protects_a_real_milvus_with_an_embedded_etcd() -> Result<()> {
 }
 
 #[test]
-fn a_pulsar_that_cannot_be_read_is_left_out_until_a_setting_is_stated() -> Result<()> {
+fn a_pulsar_that_cannot_be_read_is_refused_until_a_setting_is_stated() -> Result<()> {
     let machine = Machine { place: Place::apart()?, dir: tempfile::tempdir()? };
     let milvus = machine.start_milvus()?;
     milvus.session("small", "birds")?;
@@ -80,9 +80,10 @@ fn a_pulsar_that_cannot_be_read_is_left_out_until_a_setting_is_stated() -> Resul
     let file = machine.path("milvus/configs/user.yaml");
     let settings = std::fs::read_to_string(&file).unwrap_or_default().replace("mq: { type: rocksmq }", "");
     std::fs::write(file, settings + "\nmq: {type: pulsar}\npulsar: {address: 127.0.0.1}")?;
-    let printed = machine.backup(INIT, 0)?;
-    assert_says!(printed, "queue_is_not_archived", "127.0.0.1:6650", "connection refused");
-    assert_says!(printed, "restore_can_lose_writes", "60s");
+    let refusal = machine.backup(INIT, 2)?;
+    assert_says!(refusal, "queue_is_unreadable", "127.0.0.1:6650", "connection refused");
+    ensure!(refusal.contains("--no-queue") && machine.agents().is_empty(), "{refusal}");
+    assert_says!(machine.backup(&format!("{INIT} --no-queue"), 0)?, "restore_can_lose_writes", "60s");
 
     keep_edits_and_overrides(&machine)?;
     follow_stored_queue(&machine)
@@ -130,7 +131,7 @@ fn the_agent_of_another_milvus_at_the_same_address_is_no_protection() -> Result<
 }
 
 /// Starts a process that looks like the machine's agent. The process exits as soon as the port 9180 is asked for the
-/// `status`, which stands for that of another agent, of an earlier release. The thread returns the restarted process.
+/// `status`, which stands for that of another agent. The thread returns the restarted process.
 fn imitate_agent_that_exits(
     machine: &Machine,
     status: String,
@@ -195,9 +196,9 @@ fn follow_stored_queue(machine: &Machine) -> Result<()> {
 fn keep_edits_and_overrides(machine: &Machine) -> Result<()> {
     let file = machine.path("eyrie-backup/eyrie.yaml");
     std::fs::write(&file, std::fs::read_to_string(&file)?.replace("max-unflushed: 60s", "max-unflushed: 90s"))?;
-    assert_says!(machine.backup(&format!("{INIT} --replace"), 0)?, "loss_of_period", "90s");
+    assert_says!(machine.backup(&format!("{INIT} --replace --no-queue"), 0)?, "loss_of_period", "90s");
 
-    assert_says!(machine.backup(&format!("{INIT} --set mq.type=rocksmq"), 0)?, "loss_of_few_seconds");
+    assert_says!(machine.backup(&format!("{INIT} --replace --set mq.type=rocksmq"), 0)?, "loss_of_few_seconds");
     assert_says!(machine.backup(&format!("{INIT} --replace"), 0)?, "loss_of_few_seconds");
     assert_says!(machine.backup(&format!("{INIT} --notify http://127.0.0.1:9/hook"), 2)?, "notice_not_delivered");
     Ok(())

@@ -50,8 +50,8 @@ fn round_trip(storage: Storage) -> Result<()> {
         ensure!(!denied.contains("wrong"), "{denied}");
         assert_says!(denied, "check_credentials", "milvus.user", "milvus.password");
     }
-    let list = world.tool(&["list"])?;
-    ensure!(list.contains("first"), "{list}");
+    let list = world.explain(&["list"])?;
+    ensure!(list.contains("first") && world.tool(&["list"])? == ">> Backups:\nfirst\n", "{list}");
     assert_says!(list, "state_complete");
     let verified = last_json(&world.tool(&["verify", "-n", "first", "-w", "json"])?)?;
     ensure!(verified["faults"].as_array().is_some_and(Vec::is_empty), "{verified:#}");
@@ -79,7 +79,7 @@ fn round_trip(storage: Storage) -> Result<()> {
     world.session(&["forget"])?;
     let dropped = world.session(&["rbac", "drop"])?;
     ensure!(!dropped.contains("keeper"), "{dropped}");
-    let restored = world.tool(&["restore", "-n", "first", "--rebuild_index", "--rbac"])?;
+    let restored = world.explain(&["restore", "-n", "first", "--rebuild_index", "--rbac"])?;
     assert_says!(restored, "collection_is_restored", "default.birds");
     same(&world.digest("", &ALL)?, &before)?;
     all_turns(&world.milvus, "default.again")?;
@@ -93,7 +93,7 @@ fn round_trip(storage: Storage) -> Result<()> {
         sealed(&world, &before)?;
     }
     world.tool(&["delete", "-n", "first"])?;
-    let list = world.tool(&["list"])?;
+    let list = world.explain(&["list"])?;
     assert_says!(list, "no_backups");
     let left = walk(&world.dir.path().join("backup"));
     ensure!(storage == Storage::S3 || left.is_empty(), "delete left {left:?}");
@@ -338,7 +338,7 @@ fn mistakes(world: &World) -> Result<()> {
     let first = last_json(&world.tool(&only)?)?;
     let marker = world.dir.path().join("backup/second/meta/backup_meta.json");
     std::fs::remove_file(&marker)?;
-    let list = world.tool(&["list"])?;
+    let list = world.explain(&["list"])?;
     ensure!(list.contains("unfinished"), "{list}");
     assert_says!(list, "state_incomplete");
     let again = last_json(&world.tool(&only)?)?;
@@ -437,6 +437,13 @@ impl World {
         ensure!(code == 0, "{args:?}: exit {code}\n{out}\n{err}");
         println!("{args:?}\n{out}{err}");
         Ok(out)
+    }
+
+    /// What a successful command explains on the standard error.
+    fn explain(&self, args: &[&str]) -> Result<String> {
+        let (code, out, err) = self.run(args)?;
+        ensure!(code == 0, "{args:?}: exit {code}\n{out}\n{err}");
+        Ok(err)
     }
 
     /// Something is wrong with what it looked at, and its answer says so.

@@ -1,22 +1,21 @@
-//! Archives of earlier formats work before and after `backup migrate`, and earlier releases refuse the newest one.
+//! Archives of earlier formats are read as they are, and migrated by their first writer.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use eyrie_test_support::assert_says;
 use eyrie_tests::backup::Backup;
-use eyrie_tests::binaries::{Program, source_dir};
+use eyrie_tests::binaries::source_dir;
 use eyrie_tests::files::files;
 use eyrie_tests::place::{Place, wait_until};
+use eyrie_tests::records::{hash_with_sha256, set_format};
 use eyrie_tests::small_milvus::{FLUSHED, SmallMilvus, log_name};
-use eyrie_tests::store::bounded;
 use serde_json::Value;
 
-use super::{FILES, Known, PATIENCE, newest, releases, start, text};
+use super::{FILES, PATIENCE, newest, releases, start, text, unpack};
 use crate::backup::replicas::{Agent, agent_settings, keygen, restore};
 
 /// Segments of two objects each, so that the objects are packed.
@@ -28,61 +27,50 @@ fn released_archives_work_before_and_after_their_migration() -> Result<()> {
 }
 
 #[test]
-fn heavy_version_0_1_uses_format_1_and_refuses_format_3_by_name() -> Result<()> {
-    use_and_refuse(&Program::version_0_1()?, 1)
-}
-
-#[test]
-fn heavy_release_0_2_uses_format_2_and_refuses_format_3_by_name() -> Result<()> {
-    use_and_refuse(&Program::version_0_2()?, 2)
-}
-
-#[test]
-fn a_running_agent_migrates_its_archive_and_its_replica() -> Result<()> {
+fn an_agent_migrates_its_archive_and_its_replica() -> Result<()> {
     let milvus = SmallMilvus::start()?;
-    milvus.flush(1)?;
+    eyrie_tests::files::unpack(&source_dir().join("released/archive-0.2.0.tar.zst"), &milvus.path(""))?;
+    let recipients = format!("recipients: [{}]", fs::read_to_string(milvus.path("recipient"))?);
     let replica = format!("replicas: [{{name: near, every: 1s, archive: {}}}]", milvus.path("replica").display());
-    create_in_format(&milvus, 1, &format!("{replica}\n{}", agent_settings()?.1))?;
-    let list = |flags: &str| -> Value {
-        let listed = milvus.backup(&format!("list -w json {flags}"));
-        listed.ok().and_then(|listed| serde_json::from_str(&listed.stdout).ok()).unwrap_or_default()
-    };
-    let _agent = Agent::start(&milvus)?;
-    ensure!(wait_until(PATIENCE, || list("--replica near")["format"] == 1));
-    let writer = list("")["writer"].clone();
-
+    milvus.configure(&format!("{recipients}\n{replica}\n{}", agent_settings()?.1))?;
+    assert_says!(milvus.backup("list")?.text, "format_is_listed", 2);
     let plan = milvus.backup_ok("migrate --dry-run")?;
     assert_says!(plan, "cannot_be_undone");
-    ensure!(plan.contains("near") && list("")["format"] == 1, "{plan}");
-    milvus.backup_ok("migrate")?;
-    ensure!(list("")["format"] == 3 && list("")["writer"] == writer, "the agent was replaced");
-    assert_says!(milvus.backup_ok("migrate")?, "already_migrated");
+    ensure!(plan.contains("near") && list(&milvus, "")["format"] == 2, "{plan}");
+    ensure!(list(&milvus, "--replica near")["format"] == 2);
 
+    // another store, so a new timeline
+    milvus.flush(1)?;
+    let _agent = Agent::start(&milvus)?;
     milvus.flush(2)?;
     let revision = milvus.store.revision()?;
-    ensure!(wait_until(PATIENCE, || list("--replica near")["protection"]["restorable"]["revision"] == revision));
-    ensure!(list("--replica near")["format"] == 3);
-    restore(&milvus, "--replica near --at latest", &[1, 2])
+    let is_copied = || {
+        let restorable = list(&milvus, "--replica near")["protection"]["restorable"].take();
+        restorable["timeline"] == 2 && restorable["revision"] == revision
+    };
+    ensure!(wait_until(PATIENCE, is_copied), "{}", fs::read_to_string(milvus.path("agent.log"))?);
+    for flags in ["", "--replica near"] {
+        ensure!(list(&milvus, flags)["format"] == 3 && newest(&list(&milvus, flags).to_string())? == (2, revision));
+        restore(&milvus, &format!("{flags} --identity key --at latest"), &[1, 2])?;
+    }
+    assert_says!(milvus.backup_ok("migrate")?, "already_migrated");
+    Ok(())
 }
 
+/// Format 1 has no key rings.
 #[test]
-fn heavy_a_running_earlier_release_is_not_migrated() -> Result<()> {
+fn the_key_of_an_archive_of_format_1_is_rotated() -> Result<()> {
     let milvus = SmallMilvus::start()?;
-    milvus.flush(1)?;
-    let mut tail = earlier_command(&Program::version_0_1()?, &milvus, "tail")
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()?;
-    let is_running = wait_until(PATIENCE, || milvus.path("archive/catalog/000000000003.json").exists());
-    let outcome = milvus.backup("migrate");
-    tail.kill()?;
-    tail.wait()?;
+    let old = keygen(&milvus)?;
+    milvus.configure(&format!("recipients: [{old}]"))?;
+    take_in_format(&milvus, 1)?;
+    let new = milvus.eyrie.run(&["keygen", text(&milvus.path("new"))])?;
+    let new = new.lines().next().context("a recipient")?;
 
-    let outcome = outcome?;
-    ensure!(is_running && outcome.code != 0, "{outcome:?}");
-    assert_says!(outcome.text, "earlier_release_runs");
-    assert_says!(milvus.backup_ok("list")?, "format_is_listed", 1);
-    Ok(())
+    milvus.backup_ok(&format!("keys rotate --from {old} --to {new} --identity key"))?;
+    milvus.backup_ok("copy --to ./replica")?;
+    restore(&milvus, "--identity new", &[1])?;
+    restore(&milvus, "--archive ./replica --identity new", &[1])
 }
 
 #[test]
@@ -103,9 +91,7 @@ fn objects_with_hashes_of_both_kinds_are_verified_repaired_and_restored() -> Res
         let recipients = if is_encrypted { format!("recipients: [{}]", keygen(&milvus)?) } else { String::new() };
         let point = if is_encrypted { "--identity key --at latest" } else { "--at latest" };
         milvus.configure(&recipients)?;
-        flush_large(&milvus, 1)?;
-        create_in_format(&milvus, 2, &recipients)?;
-        milvus.backup_ok("migrate")?;
+        take_in_format(&milvus, 2)?;
         flush_large(&milvus, 2)?;
         milvus.backup_ok("take")?;
         ensure!(count_hashes(&milvus, point)? == [4, 2]);
@@ -171,30 +157,25 @@ fn count_hashes(milvus: &SmallMilvus, point: &str) -> Result<[usize; 2]> {
     Ok(["sha256", "blake3"].map(|kind| events.iter().filter(|event| event[kind].is_string()).count()))
 }
 
-/// An earlier release continues an archive in its own format, and changes nothing after the migration.
-fn use_and_refuse(earlier: &Program, format: u32) -> Result<()> {
-    let milvus = SmallMilvus::start()?;
-    milvus.flush(1)?;
-    create_in_format(&milvus, format, "")?;
-    milvus.flush(2)?;
-    for line in ["take", "verify --read-data"] {
-        let (code, said) = run_earlier(earlier, &milvus, line)?;
-        ensure!(code == 0, "{line}: {said}");
-    }
+/// Takes a first backup of two large objects, and describes it as a release with this format does.
+fn take_in_format(milvus: &SmallMilvus, format: u32) -> Result<()> {
+    flush_large(milvus, 1)?;
+    milvus.backup_ok("take")?;
+    fs::remove_dir_all(milvus.path("state"))?;
 
-    milvus.backup_ok("migrate")?;
-    let before = files(&milvus.path("archive"))?;
-    let restore_line = "restore --data-dir new --to-bucket ./restored";
-    let readers =
-        ["list", "show", "history", "diff --to live", "open --listen-etcd 127.0.0.1:0 --listen-s3 127.0.0.1:0"];
-    let writers = ["take", "take --take-over --accept-damage", "tail", "verify --repair", "expire", "drill"];
-    let refusal = format!("format 3; this version supports up to {format}");
-    for line in readers.into_iter().chain(writers).chain([restore_line]) {
-        let (code, said) = run_earlier(earlier, &milvus, line)?;
-        ensure!(code > 0 && said.contains(&refusal), "{line}: {code}: {said}");
+    let archive = milvus.path("archive");
+    for name in [log_name(1, 1000), log_name(1, 1001)] {
+        hash_with_sha256(&archive, &name, &fs::read(milvus.path("bucket").join(&name))?)?;
     }
-    ensure!(files(&milvus.path("archive"))? == before, "the earlier release has changed the archive");
-    restore(&milvus, "--at latest", &[1, 2])
+    set_format(&archive, format)?;
+    ensure!(list(milvus, "")["format"] == format);
+    Ok(())
+}
+
+/// The JSON of `list`; null if it has printed none.
+pub(in crate::released) fn list(milvus: &SmallMilvus, flags: &str) -> Value {
+    let listed = milvus.backup(&format!("list -w json {flags}"));
+    listed.ok().and_then(|listed| serde_json::from_str(&listed.stdout).ok()).unwrap_or_default()
 }
 
 fn use_fixture(fixture: &Path, format: u32) -> Result<()> {
@@ -204,6 +185,7 @@ fn use_fixture(fixture: &Path, format: u32) -> Result<()> {
     milvus.configure(&format!("recipients: [{recipient}]"))?;
     let segments: Vec<u64> = (1..=FIXTURE_SEGMENTS + 1).collect();
 
+    ensure!(list(&milvus, "")["format"] == format);
     let blake3_count = if format == 3 { 2 } else { 0 };
     ensure!(count_hashes(&milvus, "--identity key --at latest")?[1] == blake3_count);
     milvus.backup_ok("verify --read-data")?;
@@ -215,40 +197,15 @@ fn use_fixture(fixture: &Path, format: u32) -> Result<()> {
     // another store, so a new timeline
     milvus.flush(1)?;
     milvus.backup_ok("take --take-over")?;
-    ensure!(serde_json::from_str::<Value>(&milvus.backup("list -w json")?.stdout)?["format"] == format);
+    ensure!(list(&milvus, "")["format"] == 3);
     restore(&milvus, "--identity key --at latest", &[1])?;
     restore(&milvus, "--identity key --timeline 1 --at latest", &segments)
 }
 
-/// Takes a first backup in this format, and leaves a configuration with these further lines.
-fn create_in_format(milvus: &SmallMilvus, format: u32, more: &str) -> Result<()> {
-    let (config, archive) = (milvus.path("eyrie.yaml"), milvus.path("archive"));
-    let with_format = format!("archive: {{url: {}, format: {format}}}", archive.display());
-    fs::write(&config, fs::read_to_string(&config)?.replace(&format!("archive: {}", archive.display()), &with_format))?;
-    milvus.backup_ok("take")?;
-    milvus.configure(more)
-}
-
-fn earlier_command(earlier: &Program, milvus: &SmallMilvus, line: &str) -> Command {
-    let mut command = Command::new(&earlier.serve[0]);
-    command.arg("backup").args(line.split(' ')).args(["--config", "eyrie.yaml"]).current_dir(milvus.path(""));
-    command.env_remove("STATE_DIRECTORY").env("XDG_STATE_HOME", milvus.path("state")).stdin(Stdio::null());
-    command
-}
-
-fn run_earlier(earlier: &Program, milvus: &SmallMilvus, line: &str) -> Result<(i32, String)> {
-    let mut command = earlier_command(earlier, milvus, line);
-    let out = bounded(command.stdout(Stdio::piped()).stderr(Stdio::piped()), Duration::from_secs(60))?;
-    Ok((out.status.code().unwrap_or(-1), String::from_utf8_lossy(&[out.stdout, out.stderr].concat()).into_owned()))
-}
-
 fn use_and_migrate(file: &Path) -> Result<()> {
     let (root, place) = (tempfile::tempdir()?, Place::apart()?);
-    eyrie_tests::files::unpack(file, root.path())?;
-    let dir = root.path().join("released");
-    let known: Known = serde_json::from_slice(&fs::read(dir.join("known.json"))?)?;
+    let (dir, known) = unpack(file, root.path())?;
     let config = dir.join("eyrie.yaml");
-    fs::write(&config, fs::read_to_string(&config)?.replace(text(&known.dir), text(&dir)))?;
     let eyrie = Backup::new(root.path(), &place);
     let backup = |args: &[&str]| eyrie.run(&[args, &["--config", text(&config)]].concat());
     let identity = known.identity_flags(&dir);
@@ -260,16 +217,14 @@ fn use_and_migrate(file: &Path) -> Result<()> {
         _ => 3,
     };
 
+    known.upkeep.iter().try_for_each(|upkeep| upkeep.check_and_settle(&eyrie, &dir))?;
     let objects = dir.join("milvus/objects");
     backup(&[&["restore", "--objects-only", "--to-bucket", text(&objects)][..], &identity].concat())?;
     let store = start(root.path(), &dir.join("store"), &place)?;
     let (first, mut restored) = (known.revision.to_string(), Vec::new());
     for (name, format) in [("released", first_format), ("migrated", 3)] {
-        store.etcdctl_ok(&["put", name, "x"])?;
-        backup(&["take"])?;
         let list = backup(&["list", "--output", "json"])?;
         ensure!(newest(&list)? == (1, store.revision()?) && serde_json::from_str::<Value>(&list)?["format"] == format);
-        backup(&["verify", "--read-data"])?;
 
         for at in [first.as_str(), "latest"] {
             let (data, bucket) = (dir.join(format!("{name}-{at}")), dir.join(format!("{name}-{at}-objects")));
@@ -286,6 +241,9 @@ fn use_and_migrate(file: &Path) -> Result<()> {
         let before = files(&dir.join("archive"))?;
         backup(&["migrate"])?;
         check_only_records_were_added(&before, files(&dir.join("archive"))?)?;
+        store.etcdctl_ok(&["put", name, "x"])?;
+        backup(&["take"])?;
+        backup(&["verify", "--read-data"])?;
     }
     ensure!(!restored[0].is_empty() && restored.iter().all(|one| *one == restored[0]), "the objects differ");
     Ok(())

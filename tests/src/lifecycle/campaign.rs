@@ -188,7 +188,6 @@ impl Campaign {
 
         let world = World::start(shell.clone(), ports.clone(), self.features, storage, has(Action::UseQueue));
         let result = world.and_then(|mut world| {
-            world.choose_format(steps)?;
             for step in steps {
                 executed.push(*step);
                 shell.record(format!("\n# step {}: {step}", executed.len()));
@@ -199,7 +198,6 @@ impl Campaign {
                 world.check_still_reachable(reachable)?;
                 world.check_foreign_files()?;
                 world.check_holds()?;
-                world.migrate_after(*step)?;
                 world.copy_after(*step)?;
             }
             world.check_at_end()?;

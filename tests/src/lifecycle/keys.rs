@@ -13,12 +13,11 @@ impl World {
         Ok(())
     }
 
-    /// Whether the archive is intact, has format 2, and its last writer has used the configured key.
+    /// Whether the archive is intact, and its last writer has used the configured key.
     pub(super) fn can_rotate(&self) -> Result<bool> {
         // the newest record that says for whom files are encrypted
         let takeover = self.read_records()?.find(|text| text.contains("\"sealed_to\"")).unwrap_or_default();
         Ok(self.features.has_format_2
-            && !self.has_format_1
             && self.paused.is_none()
             && self.damage.is_without_trace()
             && self.recipient.is_some_and(|index| takeover.contains(self.keys[index].as_str())))

@@ -10,7 +10,7 @@
 //!   milvus_steps, rows, source_steps                            what Milvus and its store do
 //!   backup_steps, archive_steps, archive_losses, expiry, keys   what happens to the backup
 //!   oracle, verdict, probe, pages, reachable, foreign_files     check the invariants
-//!   holds, replica, migration                                   hold points, copy and migrate the archive between steps
+//!   holds, replica                                              hold points, and copy the archive between steps
 //! model         the true keys and objects of every revision
 //! source, queue, storage      the store and Milvus's bucket, Milvus's queue, and the archive's files
 //! program       runs the program, and records its commands
@@ -26,7 +26,6 @@ mod foreign_files;
 mod holds;
 mod keys;
 mod listing;
-mod migration;
 mod milvus_steps;
 mod model;
 mod oracle;

@@ -236,11 +236,6 @@ impl Action {
         matches!(self, Take | KillTake | StartTail | StartAgent | ChangeRecipients | Verify | Repair | Expire | Drill)
     }
 
-    /// Whether it describes the installation, and does nothing in its place.
-    pub(super) fn is_setting(self) -> bool {
-        matches!(self, Self::UseQueue | Self::UseS3)
-    }
-
     fn is_write_of_milvus(self) -> bool {
         use Action::*;
         matches!(

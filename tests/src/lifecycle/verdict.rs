@@ -128,7 +128,7 @@ impl World {
 
     /// Damage of the archive is never a statement about Milvus.
     fn check_blame_on_queue(&self, check: &Outcome) -> Result<()> {
-        let is_blamed = !read_json(check)["queue_loss"].is_null();
+        let is_blamed = crate::backup::has_finding(&read_json(check), "queue_gap");
         let has_lost_messages = self.queue.as_ref().is_some_and(|queue| queue.has_lost_messages);
         require!(!is_blamed || has_lost_messages, "an intact queue is said to have lost messages", "{}", check.summary);
         Ok(())

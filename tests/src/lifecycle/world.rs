@@ -81,8 +81,6 @@ pub(super) struct World {
     pub(super) segment_age_ms: u64,
     /// Whether the next run of the backup stores even a single object in a pack.
     makes_packs: bool,
-    /// Whether the archive is created in format 1, and was not migrated.
-    pub(super) has_format_1: bool,
     pub(super) clock_offset_secs: i64,
     pub(super) has_failed_drill: bool,
     /// The points that are held, and were complete when the archive was last intact.
@@ -134,7 +132,6 @@ impl World {
             allows_unencrypted: false,
             segment_age_ms: SEGMENT_AGES_MS[1],
             makes_packs: false,
-            has_format_1: false,
             clock_offset_secs: 0,
             has_failed_drill: false,
             held: Vec::new(),
@@ -228,7 +225,6 @@ impl World {
         let AgentPorts { agent, console } = self.agent_ports;
         // histories damage Milvus's bucket on purpose, and the pages are compared with the archive
         let bucket_job = if self.features.has_bucket_job { ", bucket: never" } else { "" };
-        let format = if self.has_format_1 { ", format: 1" } else { "" };
         let packs = if self.makes_packs { ", pack-from: 1" } else { "" };
         let queue = self.queue.as_ref().map(|_| format!(", queue: {{ type: rocksmq, path: {dir}/queue }}"));
         let queue = queue.unwrap_or_default();
@@ -237,7 +233,7 @@ impl World {
         let mut text = format!(
             "source: {{ endpoints: [\"{endpoint}\"], user: root, password: !file {dir}/password }}
 milvus: {{ bucket: {dir}/bucket{packs}{queue} }}
-archive: {{ {archive}{format} }}
+archive: {{ {archive} }}
 state: {dir}/state{machine}
 tail: {{ segment-age-ms: {segment_age_ms} }}
 {RETENTION}

@@ -1,15 +1,16 @@
 //! What the end of Eyrie's log shows: whether a later segment is lost, and what was committed.
 
 use anyhow::{Context, Result, ensure};
-use eyrie_tests::binaries::Program;
+use eyrie_tests::binaries::{Program, source_dir};
 use eyrie_tests::cluster::Cluster;
+use eyrie_tests::files::unpack;
 use eyrie_tests::load::Rng;
 use eyrie_tests::place::wait_until;
 use eyrie_tests::store::Setup;
 
 use super::cases::damaged;
 use super::damage::{Fault, Image, Part};
-use super::model::{Model, read_all};
+use super::model::Model;
 use super::{RescueRun, TIMEOUT};
 
 /// The first segment has 4 MiB, so the second of these values begins the next while the first is mostly empty.
@@ -18,7 +19,7 @@ const LARGE_REQUESTS: [&str; 1] = ["--max-request-bytes=4000000"];
 
 #[test]
 fn lost_segment_that_a_large_write_has_begun_is_noticed() -> Result<()> {
-    let (mut image, model) = store_with_two_segments(&Program::under_test()?)?;
+    let (mut image, model) = store_with_two_segments()?;
     let intact = RescueRun::of(std::slice::from_ref(&image), "-w json")?;
     ensure!(intact.check_claims(&model, 0)? == model.keys && !intact.stdout.contains("segment"), "{}", intact.stdout);
 
@@ -31,25 +32,14 @@ fn lost_segment_that_a_large_write_has_begun_is_noticed() -> Result<()> {
 }
 
 #[test]
-fn heavy_log_of_the_earlier_release_is_never_called_complete() -> Result<()> {
-    let (mut image, model) = store_with_two_segments(&Program::version_0_1()?)?;
-    let last = image.names(Part::Log).pop().context("a segment")?;
-    image.0.remove(&last);
+fn log_of_version_0_1_is_never_called_complete() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    unpack(&source_dir().join("released/2/files.tar.zst"), dir.path())?;
+    let image = damaged(&Image::read(&dir.path().join("released/store"))?, Part::Database, Fault::Empty);
 
     let run = RescueRun::of(&[image], "-w json")?;
-    run.check_claims(&model, 0)?;
-    ensure!(run.stdout.contains("nothing shows whether a later segment is lost"), "{}", run.stdout);
-    Ok(())
-}
-
-#[test]
-fn heavy_earlier_release_replays_a_log_with_an_ended_segment() -> Result<()> {
-    let dir = tempfile::tempdir()?;
-    let setup = Setup::new(&Program::under_test()?, dir.path())?.flags(&LARGE_REQUESTS);
-    let model = write_two_segments(&setup)?;
-
-    let earlier = Setup { data: setup.data.clone(), ..Setup::new(&Program::version_0_1()?, dir.path())? };
-    ensure!(read_all(&earlier.start()?.caller()?)?.1 == model.keys);
+    ensure!(run.code == Some(3) && run.stdout.contains("nothing shows whether a later"), "{}", run.stdout);
+    ensure!(run.start()?.etcdctl_ok(&["get", "lasting", "--print-value-only"])?.trim() == "2");
     Ok(())
 }
 
@@ -84,9 +74,9 @@ fn one_log_of_a_cluster_has_the_last_write_after_a_stop_or_a_pause() -> Result<(
 }
 
 /// Such a store without its tables.
-fn store_with_two_segments(program: &Program) -> Result<(Image, Model)> {
+fn store_with_two_segments() -> Result<(Image, Model)> {
     let dir = tempfile::tempdir()?;
-    let setup = Setup::new(program, dir.path())?.flags(&LARGE_REQUESTS);
+    let setup = Setup::new(&Program::under_test()?, dir.path())?.flags(&LARGE_REQUESTS);
     let model = write_two_segments(&setup)?;
     let image = damaged(&Image::read(&setup.data)?, Part::Database, Fault::Empty);
     ensure!(image.names(Part::Log).len() == 2, "{:?}", image.names(Part::Log));

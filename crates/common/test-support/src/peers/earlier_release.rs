@@ -1,4 +1,4 @@
-//! Builds an earlier release of Eyrie from the history of this repository.
+//! Builds the newest release of Eyrie from the history of this repository.
 //!
 //! The build has a target folder of its own, so it cannot change the present build. That folder begins as a copy of the
 //! compiled foreign crates, and Eyrie's own crates are not optimized: only those are compiled.
@@ -14,11 +14,9 @@ use super::install::run;
 use crate::folders::{profile_dir, tests_dir};
 
 /// The newest release. Its members must work in one cluster with the present ones.
-pub(super) const NEWEST: &str = "a12972d40001da4933cca59b3b398a70411d063c";
-/// The last release of version 0.2.0, which is the last one that cannot read archive format 3.
-pub(super) const VERSION_0_2: &str = "e64d4f227ebd517cc7b1a84cd14f01349bda9c29";
-/// The last release of version 0.1.0, for tests that need one of its faults or its formats.
-pub(super) const VERSION_0_1: &str = "cab8cf4baee64a97f13bff39b39e0c0ce2b8d828";
+pub(super) const NEWEST: &str = "403d3621945fd4244b2c93b1be7f96170398ffac";
+/// The last release of version 0.1.0. Installations of its Helm chart have values that later charts must accept.
+const VERSION_0_1: &str = "cab8cf4baee64a97f13bff39b39e0c0ce2b8d828";
 
 /// Creates the folder `source` with the files of version 0.1.0.
 pub fn unpack_source_of_0_1(source: &Path) -> Result<()> {
@@ -26,25 +24,20 @@ pub fn unpack_source_of_0_1(source: &Path) -> Result<()> {
 }
 
 /// Leaves the program `eyrie` in `dir`, and nothing else.
-pub(super) fn build(commit: &str, dir: &Path) -> Result<()> {
+pub(super) fn build(dir: &Path) -> Result<()> {
     let source = dir.join("source");
     let target = source.join("target");
-    unpack_source(commit, &source)?;
+    unpack_source(NEWEST, &source)?;
     copy_foreign_crates(&profile_dir()?, &target.join("debug"))?;
     adopt_present_profiles(&source.join("Cargo.toml"))?;
 
     // With an example among the targets, foreign crates get the same features as in a build of the tests.
-    let examples = source.join("crates/text/examples");
+    let examples = source.join("crates/common/text/examples");
     fs::create_dir_all(&examples)?;
     fs::write(examples.join("empty.rs"), "//! Empty.\nfn main() {}\n")?;
 
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.current_dir(&source).args(["build", "--locked", "--workspace", "--bin", "eyrie", "--example", "empty"]);
-    for entry in fs::read_dir(source.join("crates"))? {
-        let folder = entry?.file_name().to_string_lossy().into_owned();
-        let package = if folder == "cli" { "eyrie".to_owned() } else { format!("eyrie-{folder}") };
-        cargo.arg("--config").arg(format!("profile.dev.package.{package}.opt-level=0"));
-    }
     // A test inherits its package's variables, and some build scripts run again when they see them.
     for (name, _) in std::env::vars_os() {
         if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
@@ -64,8 +57,8 @@ fn unpack_source(commit: &str, source: &Path) -> Result<()> {
     let mut git = Command::new("git");
     git.arg("-C").arg(tests_dir().join("..")).args(["archive", "--output"]).arg(&archive).arg(commit);
     run(&mut git).context(
-        "earlier releases are built from this repository's history: run `git fetch --unshallow`, or name their \
-         programs in EYRIE_EARLIER, EYRIE_0_2 and EYRIE_0_1",
+        "earlier releases come from this repository's history: run `git fetch --unshallow`, or name the program of \
+         the newest one in EYRIE_EARLIER",
     )?;
     run(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(source))
 }
@@ -75,7 +68,8 @@ fn adopt_present_profiles(manifest: &Path) -> Result<()> {
     let earlier = fs::read_to_string(manifest)?;
     let present = fs::read_to_string(tests_dir().join("../Cargo.toml"))?;
     let find_profiles = |text: &str| text.find("\n[profile.").context("a manifest without profiles");
-    Ok(fs::write(manifest, [&earlier[..find_profiles(&earlier)?], &present[find_profiles(&present)?..]].concat())?)
+    let profiles = present[find_profiles(&present)?..].split_inclusive('\n').filter(|line| !line.starts_with("eyrie-"));
+    Ok(fs::write(manifest, earlier[..find_profiles(&earlier)?].to_owned() + &profiles.collect::<String>())?)
 }
 
 /// Copies with the times of the files, by which Cargo tells that they are up to date.

@@ -289,23 +289,9 @@ pub fn browser_tools() -> Result<PathBuf> {
 
 /// The program of the newest release: the one that `EYRIE_EARLIER` names, else one built from this repository's history.
 pub fn earlier_eyrie() -> Result<PathBuf> {
-    released_eyrie("EYRIE_EARLIER", earlier_release::NEWEST)
-}
-
-/// The program of version 0.2.0: the one that `EYRIE_0_2` names, else one built from this repository's history.
-pub fn eyrie_0_2() -> Result<PathBuf> {
-    released_eyrie("EYRIE_0_2", earlier_release::VERSION_0_2)
-}
-
-/// The program of version 0.1.0: the one that `EYRIE_0_1` names, else one built from this repository's history.
-pub fn eyrie_0_1() -> Result<PathBuf> {
-    released_eyrie("EYRIE_0_1", earlier_release::VERSION_0_1)
-}
-
-fn released_eyrie(variable: &str, commit: &str) -> Result<PathBuf> {
-    if let Some(program) = std::env::var_os(variable) {
+    if let Some(program) = std::env::var_os("EYRIE_EARLIER") {
         return Ok(program.into());
     }
-    let name = format!("eyrie-{}", &commit[..7]);
-    Ok(once(Tier::All, &name, &[commit], |dir| earlier_release::build(commit, dir))?.join("eyrie"))
+    let commit = earlier_release::NEWEST;
+    Ok(once(Tier::All, &format!("eyrie-{}", &commit[..7]), &[commit], earlier_release::build)?.join("eyrie"))
 }

@@ -21,8 +21,6 @@ const STANDARD: &[Fetch] =
 /// The slowest come first.
 const HEAVY: &[Fetch] = &[
     peers::earlier_eyrie,
-    peers::eyrie_0_2,
-    peers::eyrie_0_1,
     || Broker::Pulsar.fetch(),
     peers::pods,
     peers::rust_client,

@@ -1,4 +1,0 @@
-# The sections `source` and `milvus` from Milvus's own configuration.
-archive: "{dir}/released/archive"
-milvus:
-  config: "{dir}/milvus.yaml"
