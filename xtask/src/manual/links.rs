@@ -5,13 +5,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 
-use super::{markdown, moved};
+use super::markdown;
 use crate::{shell, sources};
 
 /// The table of contents.
 pub(super) const SUMMARY: &str = "docs/SUMMARY.md";
-/// The pages that earlier releases name.
-const RELEASED: &str = "xtask/src/manual/released.txt";
 /// The folders and the kinds of files whose messages and comments name pages by their path in the repository.
 const PRODUCT_FOLDERS: [&str; 2] = ["crates", "deploy"];
 const PRODUCT_EXTENSIONS: [&str; 11] = ["rs", "js", "html", "json", "yaml", "tpl", "txt", "md", "sh", "env", "service"];
@@ -28,7 +26,7 @@ pub(super) struct Link {
 /// Checks the whole repository.
 ///
 /// # Errors
-/// Lists each broken link, each link to a page that has moved, and each page that the table of contents does not list.
+/// Lists each broken link, and each page that the table of contents does not list.
 pub(super) fn check() -> Result<()> {
     let faults = find_faults(shell::root())?;
     ensure!(faults.is_empty(), "the manual has broken links:\n  {}", faults.join("\n  "));
@@ -56,7 +54,7 @@ fn find_faults(root: &Path) -> Result<Vec<String>> {
     for page in list_files(root, "", &["md"])? {
         links.extend(read_links(root, &page)?.into_iter().map(|link| (page.clone(), link)));
     }
-    let mut product_files = vec![PathBuf::from(RELEASED)];
+    let mut product_files = Vec::new();
     for folder in PRODUCT_FOLDERS {
         product_files.extend(list_files(root, folder, &PRODUCT_EXTENSIONS)?);
     }
@@ -64,20 +62,16 @@ fn find_faults(root: &Path) -> Result<Vec<String>> {
         links.extend(find_named_pages(&read(root, &file)?).into_iter().map(|link| (file.clone(), link)));
     }
 
-    let moved_pages = moved::list(root)?;
-    let has_moved = |path: &Path| moved_pages.iter().any(|page| page.path == path);
     let mut faults = Vec::new();
     for (file, link) in &links {
         if let Some(fault) = link.find_fault(root)? {
             faults.push(format!("{}: {}: {fault}", file.display(), link.text));
-        } else if has_moved(&link.path) && file != Path::new(RELEASED) {
-            faults.push(format!("{}: {}: the page has moved", file.display(), link.text));
         }
     }
 
     let chapters = read_links(root, Path::new(SUMMARY))?;
     for page in list_files(root, "docs", &["md"])? {
-        if page.as_path() != Path::new(SUMMARY) && !has_moved(&page) && chapters.iter().all(|link| link.path != page) {
+        if page.as_path() != Path::new(SUMMARY) && chapters.iter().all(|link| link.path != page) {
             faults.push(format!("{SUMMARY}: {} is not listed", page.display()));
         }
     }
@@ -145,7 +139,7 @@ pub(super) mod tests {
 
     use tempfile::TempDir;
 
-    use super::{RELEASED, find_faults};
+    use super::find_faults;
 
     /// A folder with these files and their texts.
     pub(in crate::manual) fn create_repository(files: &[(&str, &str)]) -> TempDir {
@@ -164,19 +158,15 @@ pub(super) mod tests {
             ("README.md", "[good](docs/a.md#title) [folder](deploy/) [bad](docs/a.md#gone) [outside](../README.md)"),
             ("docs/SUMMARY.md", "- [A](a.md)"),
             ("docs/a.md", "# Title\n[good](#title) [good](../README.md) [bad](#other) [bad](missing.md)"),
-            ("docs/guides/b.md", "[good](../a.md) [bad](../moved.md)"),
-            ("docs/moved.md", "This page has moved to [A](a.md)."),
+            ("docs/guides/b.md", "[good](../a.md)"),
             ("crates/main.rs", "\"see docs/a.md#title. Or docs/c.md.\" // https://example.com/docs/d.md"),
             ("deploy/alerts.yaml", "description: Replace it (docs/a.md#replace)."),
-            (RELEASED, "docs/a.md\ndocs/moved.md\ndocs/old.md\n"),
         ]);
         let expected = [
             "README.md: docs/a.md#gone: no such heading",
             "README.md: ../README.md: not a relative path within the repository",
             "docs/a.md: #other: no such heading",
             "docs/a.md: missing.md: no such file",
-            "docs/guides/b.md: ../moved.md: the page has moved",
-            "xtask/src/manual/released.txt: docs/old.md: no such file",
             "crates/main.rs: docs/c.md: no such file",
             "deploy/alerts.yaml: docs/a.md#replace: no such heading",
             "docs/SUMMARY.md: docs/guides/b.md is not listed",

@@ -5,7 +5,6 @@
 
 mod links;
 mod markdown;
-mod moved;
 mod words;
 
 use std::collections::BTreeSet;
@@ -19,6 +18,10 @@ use self::links::{Link, SUMMARY, is_page, read, read_links};
 use crate::shell;
 
 const MDBOOK_VERSION: &str = "0.5.2";
+/// Leads the browser to the first page.
+const INDEX_PAGE: &str = "<!DOCTYPE html>\n<meta charset=\"utf-8\">\n\
+    <meta http-equiv=\"refresh\" content=\"0; url=docs/README.html\">\n\
+    <title>Eyrie</title>\n<a href=\"docs/README.html\">Continue to the manual</a>\n";
 
 /// `cargo xtask manual [--check]`.
 ///
@@ -48,11 +51,10 @@ fn build() -> Result<()> {
     let sources_text = sources.path().display().to_string();
     let site_text = site.display().to_string();
     shell::run(&mdbook, &["build", "--dest-dir", &site_text], &[("MDBOOK_BOOK__SRC", sources_text.as_str())])?;
-    moved::write_redirects(shell::root(), &site)?;
 
     // Replaces mdBook's copy of the first page, whose relative links would start in the wrong folder.
     let index = site.join("index.html");
-    moved::write_redirect(&index, "docs/README.html")?;
+    fs::write(&index, INDEX_PAGE).with_context(|| format!("write {}", index.display()))?;
     println!("manual: {}", index.display());
     Ok(())
 }
