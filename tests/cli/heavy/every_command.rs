@@ -140,6 +140,8 @@ json     milvus-backup list
 json     milvus-backup get -n first
 json     milvus-backup verify -n first
 json     milvus-backup restore -n first -s _r --rebuild_index
+fails    milvus-backup restore resume --id none
+fails    milvus-backup restore cleanup --id none
 fails    milvus-backup restore secondary -n first --source_cluster_id a --target_cluster_id b
 json     milvus-backup move --to-config {dir}/backup.yaml -s _m
 json     milvus-backup salvage list --bucket file://{dir}/milvus/objects

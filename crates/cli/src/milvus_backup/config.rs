@@ -16,7 +16,7 @@ use crate::output::out;
 use crate::progress::{self, Output};
 
 /// Last components of the keys whose values are never shown.
-const SECRETS: [&str; 5] = ["password", "secretAccessKey", "sessionToken", "accountKey", "apiKey"];
+const SECRETS: [&str; 6] = ["password", "secretAccessKey", "sessionToken", "accountKey", "apiKey", "sourceSASToken"];
 /// Last components of the keys whose values are always strings, even if they look like numbers or booleans. All other
 /// values are written without quotes if possible.
 const TEXTS: [&str; 12] = [
@@ -61,10 +61,7 @@ enum What {
 impl Config {
     pub(super) fn run(&self, read: &Read, output: Output) -> i32 {
         match &self.what {
-            What::Show => {
-                out(&page(&read.given, true, output));
-                DONE
-            }
+            What::Show => show(read, output),
             What::Migrate { strict: true, .. } if !read.warnings.is_empty() => {
                 let count = read.warnings.len();
                 report_failure(output, &format!("unknown or invalid keys: {count}; nothing was written."), "config")
@@ -93,6 +90,12 @@ impl Config {
             }
         }
     }
+}
+
+/// Prints the configured values, without secrets.
+pub(super) fn show(read: &Read, output: Output) -> i32 {
+    out(&page(&read.given, true, output));
+    DONE
 }
 
 /// The file contains passwords, so only its owner may read it.

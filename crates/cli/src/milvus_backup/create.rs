@@ -72,6 +72,9 @@ pub(super) struct Create {
     /// Include users, roles and grants
     #[arg(long)]
     rbac: bool,
+    /// No effect: the snapshot that an interrupted run of the same backup has left in Milvus is always dropped
+    #[arg(long = "drop_snapshot_if_exists")]
+    drop_snapshot_if_exists: bool,
     /// Same as --filter (0.5)
     #[arg(short, long, value_name = "LIST", value_delimiter = ',')]
     colls: Vec<String>,

@@ -1,7 +1,9 @@
 //! `restore`.
 
 use eyrie_milvus_formats::logical::{Renames, bound_live_rows};
-use eyrie_milvus_logical::restore::{self, Action, Changes, Item, Options, Restored};
+use eyrie_milvus_logical::restore::{
+    self, Action, Changes, Item, Options, RequestedMethod, Restored, Resumption, SNAPSHOT_SOURCES, STRATEGIES, TaskId,
+};
 use eyrie_milvus_logical::{Clients, Error, ErrorKind};
 use eyrie_text::{byte_size, plural, plural_range};
 use serde_json::{Value, json};
@@ -45,6 +47,18 @@ pub(super) struct Restore {
     /// Restore users, roles and grants, too
     #[arg(long)]
     rbac: bool,
+    /// Print an ID for `restore resume` and `restore cleanup`. The same command resumes a restore even without it
+    #[arg(long = "enable_resume")]
+    enable_resume: bool,
+    /// No effect on the rows: the restore method depends on the backup's format and on the version of Milvus
+    #[arg(long, value_name = "STRATEGY", value_parser = STRATEGIES)]
+    strategy: Option<String>,
+    /// Where Milvus reads a snapshot; only `shared`, the backup storage, is supported
+    #[arg(long = "snapshot_source", value_name = "SOURCE", value_parser = SNAPSHOT_SOURCES, hide = true)]
+    snapshot_source: Option<String>,
+    /// Not supported
+    #[arg(long, value_name = "ADDRESS", hide = true)]
+    secondary: Vec<String>,
     /// No effect: the restore method depends on the version of Milvus
     #[arg(long = "use_v2_restore", hide = true)]
     use_v2_restore: bool,
@@ -89,16 +103,28 @@ impl Restore {
             no_load: self.no_load,
             keep_journal: false,
             changes: Changes::default(),
+            resumption: if self.enable_resume { Resumption::Saved(TaskId::random()) } else { Resumption::WithoutId },
         };
+        let method = RequestedMethod {
+            strategy: self.strategy.as_deref().unwrap_or_default(),
+            snapshot_source: self.snapshot_source.as_deref().unwrap_or_default(),
+            has_secondaries: !self.secondary.is_empty(),
+        };
+        method.check(&options)?;
+
         let clients = Clients::open(&context.settings).await?;
         if self.dry_run {
             let items = restore::plan(&clients, &context.settings, &name, &options).await?;
             planned(context.output, &items);
             return Ok(DONE);
         }
+        if let Some(id) = options.resumption.id() {
+            context.output.print(&json!({ "event": "resumable", "id": id }), &format!("restore ID: {id}\n"));
+        }
         let restored =
             restore::restore(&clients, &context.settings, &name, &options, &context.progress("restore")).await?;
-        finished(context, &restored, self.rebuild_index);
+        let success = format!("restore backup success\n{}", context.write_duration());
+        finished(context, &restored, self.rebuild_index, &success);
         Ok(if restored.failed.is_empty() { DONE } else { FAILED })
     }
 }
@@ -143,7 +169,8 @@ pub(super) fn ends(restored: &Restored) -> (Vec<Value>, Vec<Value>) {
     (done.collect(), failed.collect())
 }
 
-fn finished(context: &Context, restored: &Restored, indexed: bool) {
+/// `success` is what scripts expect if no collection has failed.
+pub(super) fn finished(context: &Context, restored: &Restored, indexed: bool, success: &str) {
     let (done, failed) = ends(restored);
     let event = json!({ "event": "restored", "done": done, "failed": failed });
 
@@ -158,6 +185,5 @@ fn finished(context: &Context, restored: &Restored, indexed: bool) {
     if !indexed && !restored.is_export && !restored.done.is_empty() {
         page += "Indexes were not built (pass --rebuild_index); a collection without an index cannot be loaded.\n";
     }
-    let success = context.write_duration();
-    context.print_result(&event, &page, if restored.failed.is_empty() { &success } else { "" });
+    context.print_result(&event, &page, if restored.failed.is_empty() { success } else { "" });
 }

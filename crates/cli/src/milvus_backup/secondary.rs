@@ -1,4 +1,4 @@
-//! `restore secondary`, and its relation to a plain `restore`.
+//! `restore secondary`, and how the subcommands of `restore` relate to a plain `restore`.
 
 use eyrie_milvus_logical::secondary::{self, Filled, Options, StandbyPlan};
 use eyrie_milvus_logical::{Clients, Error};
@@ -6,6 +6,7 @@ use eyrie_text::{byte_size, plural};
 use serde_json::json;
 
 use super::restore::Restore;
+use super::resume::Unfinished;
 use super::{Context, DONE, list};
 use crate::progress::Output;
 
@@ -22,6 +23,10 @@ pub(super) struct RestoreCommand {
 enum Target {
     /// Initialize a new standby cluster, so that replication (CDC) can continue from the backup
     Secondary(Secondary),
+    /// Continue a restore that has begun with --enable_resume
+    Resume(Unfinished),
+    /// Abandon such a restore, and delete its temporary copies; the rows that it has restored stay
+    Cleanup(Unfinished),
 }
 
 #[derive(clap::Args)]
@@ -35,6 +40,9 @@ struct Secondary {
     /// ID of the standby cluster, as in the replicate configuration
     #[arg(long = "target_cluster_id", value_name = "ID")]
     target_cluster_id: String,
+    /// Not supported
+    #[arg(long = "enable_resume", hide = true)]
+    enable_resume: bool,
     /// Check the backup and the target, print what would be done, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -44,6 +52,8 @@ impl RestoreCommand {
     pub(super) async fn run(&self, context: &Context) -> Result<i32, Error> {
         match (&self.target, &self.plain) {
             (Some(Target::Secondary(secondary)), _) => secondary.run(context).await,
+            (Some(Target::Resume(unfinished)), _) => unfinished.resume(context).await,
+            (Some(Target::Cleanup(unfinished)), _) => unfinished.clean_up(context).await,
             (None, Some(plain)) => plain.run(context).await,
             // clap has already required the backup name.
             (None, None) => Ok(DONE),
@@ -53,6 +63,9 @@ impl RestoreCommand {
 
 impl Secondary {
     async fn run(&self, context: &Context) -> Result<i32, Error> {
+        if self.enable_resume {
+            return Err(secondary::refuse_resumption());
+        }
         let name = list::name(&self.name)?;
         let options = Options::new(&self.source_cluster_id, &self.target_cluster_id)?;
         let clients = Clients::open(&context.settings).await?;

@@ -89,6 +89,8 @@ pub const KEYS_PER_QUERY: usize = 4096;
 pub const COUNT_SETTLES_WITHIN: Duration = Duration::from_secs(30);
 /// Tasks that the REST API remembers; the oldest finished ones are deleted first.
 pub const TASKS_KEPT: usize = 1000;
+/// Characters in the ID of a task, which is a part of a file's name.
+pub const TASK_ID_LEN_MAX: usize = 128;
 /// Open connections of the REST API; far fewer than the usual limit of 1024 files, which its tasks need, too.
 pub const REST_CONNECTIONS_MAX: usize = 256;
 /// Time until a connection without a request is closed.

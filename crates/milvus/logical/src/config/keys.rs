@@ -61,6 +61,8 @@ pub(super) const KEYS: &[Key] = &[
     key("milvus.storage.milvusPort", None, "", "", ""),
     key("milvus.storage.region", None, "minio.region", "MINIO_REGION", ""),
     key("milvus.storage.useSSL", Some("false"), "minio.useSSL", "MINIO_USE_SSL", ""),
+    key("milvus.storage.caCertPath", None, "", "", ""),
+    key("milvus.storage.sourceSASToken", None, "", "", "MILVUS_STORAGE_SOURCE_SAS_TOKEN"),
     key("milvus.storage.accountName", None, "", "", "MILVUS_STORAGE_ACCOUNT_NAME"),
     key("milvus.storage.bucketName", Some("a-bucket"), "minio.bucketName", "MINIO_BUCKET_NAME", ""),
     key("milvus.storage.rootPath", Some("files"), "minio.rootPath", "MINIO_ROOT_PATH", ""),
@@ -73,7 +75,7 @@ pub(super) const KEYS: &[Key] = &[
     key("milvus.storage.auth.credentialsFile", None, "minio.gcpCredentialJSON", "GCP_KEY_JSON", "MILVUS_STORAGE_AUTH_CREDENTIALS_FILE"),
     key("milvus.storage.auth.endpoint", None, "minio.iamEndpoint", "MINIO_IAM_ENDPOINT", ""),
 
-    // Unset keys inherit from milvus.storage, except rootPath.
+    // Unset keys inherit from milvus.storage, except rootPath and sourceSASToken.
     key("backup.storage.provider", None, "minio.backupStorageType", "MINIO_BACKUP_STORAGE_TYPE", ""),
     key("backup.storage.address", None, "minio.backupAddress", "MINIO_BACKUP_ADDRESS", ""),
     key("backup.storage.port", None, "minio.backupPort", "MINIO_BACKUP_PORT", ""),
@@ -81,6 +83,8 @@ pub(super) const KEYS: &[Key] = &[
     key("backup.storage.milvusPort", None, "", "", ""),
     key("backup.storage.region", None, "minio.backupRegion", "MINIO_BACKUP_REGION", ""),
     key("backup.storage.useSSL", None, "minio.backupUseSSL", "MINIO_BACKUP_USE_SSL", ""),
+    key("backup.storage.caCertPath", None, "", "", ""),
+    key("backup.storage.sourceSASToken", None, "", "", "BACKUP_STORAGE_SOURCE_SAS_TOKEN"),
     key("backup.storage.accountName", None, "", "", "BACKUP_STORAGE_ACCOUNT_NAME"),
     key("backup.storage.bucketName", None, "minio.backupBucketName", "MINIO_BACKUP_BUCKET_NAME", ""),
     key("backup.storage.rootPath", Some("backup"), "minio.backupRootPath", "MINIO_BACKUP_ROOT_PATH", ""),
@@ -120,6 +124,7 @@ pub(super) const KEYS: &[Key] = &[
 pub(super) const V1_ALSO: &[(&str, &str)] = &[
     ("storage.storageType", "milvus.storage.provider"),
     ("minio.cloudProvider", "milvus.storage.provider"),
+    ("storage.backupStorageType", "backup.storage.provider"),
     ("minio.backupCloudProvider", "backup.storage.provider"),
 ];
 
@@ -134,6 +139,12 @@ pub(super) const CROSS_STORAGE: &str = "minio.crossStorage";
 
 /// v1 keys of milvus-backup's server that have no v2 equivalent, and no effect here.
 pub(super) const V1_WITHOUT_EFFECT: &[&str] = &["http.enabled", "http.simpleResponse"];
+
+/// Keys of v2 for what is always done here: a restore keeps journals, and writes them as it progresses.
+pub(super) const ALWAYS_ON: &[&str] = &["restore.persistence.enabled", "restore.persistence.saveOnProgress"];
+
+/// Sections of v2 that have no effect here: the journals of a restore are stored with its backup, and have no secrets.
+pub(super) const SECTIONS_WITHOUT_EFFECT: &[&str] = &["restore.persistence.storage", "restore.persistence.encryption"];
 
 /// The beginnings of the v2 keys that have no effect here.
 pub(super) const WITHOUT_EFFECT: &[&str] = &[

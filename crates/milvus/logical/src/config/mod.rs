@@ -10,6 +10,7 @@
 //! noticed.
 
 mod keys;
+mod location;
 mod read;
 mod settings;
 mod storage;
@@ -19,6 +20,7 @@ mod typed_values;
 mod tests;
 
 use crate::{Error, ErrorKind};
+pub use location::find_file;
 pub use read::{ConfigSources, Read, file, read};
 pub use settings::{Concurrency, EtcdSettings, Settings};
 pub use storage::{Provider, StorageSettings, Volume};

@@ -6,7 +6,10 @@ use std::path::Path;
 use eyrie_text::yaml::{self, Kind, Node};
 
 use super::invalid;
-use super::keys::{CROSS_STORAGE, KEYS, Key, MEANT, OUTDATED, USE_IAM, V1_ALSO, V1_WITHOUT_EFFECT, WITHOUT_EFFECT};
+use super::keys::{
+    ALWAYS_ON, CROSS_STORAGE, KEYS, Key, MEANT, OUTDATED, SECTIONS_WITHOUT_EFFECT, USE_IAM, V1_ALSO, V1_WITHOUT_EFFECT,
+    WITHOUT_EFFECT,
+};
 use super::settings::Settings;
 use crate::Result;
 
@@ -79,7 +82,7 @@ pub fn read(given: &ConfigSources) -> Result<Read> {
         gather.file(name, text)?;
     }
     gather.environment(&given.env)?;
-    for set in &given.set {
+    for set in given.set.iter().flat_map(|list| split_assignments(list)) {
         gather.set(set)?;
     }
     gather.name_ignored();
@@ -166,6 +169,10 @@ impl Gather {
             self.cross_storage(&value, place)?;
         } else if let Some(name) = V1_WITHOUT_EFFECT.iter().find(|known| is(known)) {
             self.ignored.push(name);
+        } else if let Some(section) = find_ignored_section(typed) {
+            self.ignored.push(section);
+        } else if is_always_on(typed) {
+            // It asks for nothing further.
         } else if is("configVersion") {
             // It has decided how the other keys are read.
         } else if is("milvus.authorization") {
@@ -227,6 +234,7 @@ impl Gather {
                 self.ignored.push(if self.first { key.v1 } else { key.name });
             }
         }
+        self.ignored.dedup();
         if !self.ignored.is_empty() {
             self.warnings.push(format!("Eyrie ignores these settings of milvus-backup: {}", self.ignored.join(", ")));
         }
@@ -269,9 +277,12 @@ impl Gather {
         if is(CROSS_STORAGE) {
             return self.cross_storage(value, &place);
         }
-        let found = KEYS.iter().find(|k| [k.name, k.v1, k.v1_env, k.v2_env].into_iter().any(is)).map(|key| key.name);
-        let also = V1_ALSO.iter().find(|(name, _)| is(name)).map(|(_, name)| *name);
-        let name = found.or(also).ok_or_else(|| wrong("unknown key"))?;
+        let section = find_ignored_section(key.trim());
+        if section.is_some() || is_always_on(key.trim()) {
+            self.ignored.extend(section);
+            return Ok(());
+        }
+        let name = find_key(key).ok_or_else(|| wrong("unknown key"))?;
         self.put(name, value.to_owned(), &place);
         Ok(())
     }
@@ -290,6 +301,40 @@ impl Gather {
         }
         self.values.insert(name, (value, place.to_owned()));
     }
+}
+
+/// The v2 name of a key of `--set`, which may have any of its names.
+fn find_key(typed: &str) -> Option<&'static str> {
+    let is = |name: &str| !name.is_empty() && name.eq_ignore_ascii_case(typed.trim());
+    let found = KEYS.iter().find(|k| [k.name, k.v1, k.v1_env, k.v2_env].into_iter().any(is)).map(|key| key.name);
+    let also = V1_ALSO.iter().find(|(name, _)| is(name)).map(|(_, name)| *name);
+    let of_iam = USE_IAM.iter().find(|(v1, variable, _)| is(v1) || is(variable)).map(|(_, _, name)| *name);
+    found.or(also).or(of_iam).or(is(CROSS_STORAGE).then_some("transfer.mode"))
+}
+
+fn is_always_on(key: &str) -> bool {
+    ALWAYS_ON.iter().any(|known| known.eq_ignore_ascii_case(key))
+}
+
+fn find_ignored_section(key: &str) -> Option<&'static str> {
+    let key = key.to_ascii_lowercase();
+    SECTIONS_WITHOUT_EFFECT.iter().copied().find(|section| key.starts_with(&format!("{section}.")))
+}
+
+/// Splits `KEY=VALUE,KEY=VALUE`. A comma before anything else is a part of a value, such as a list or a password.
+fn split_assignments(list: &str) -> Vec<&str> {
+    let begins_assignment = |rest: &str| {
+        rest.split_once('=')
+            .is_some_and(|(key, _)| find_key(key).or(find_ignored_section(key)).is_some() || is_always_on(key))
+    };
+    let mut assignments = Vec::new();
+    let mut start = 0;
+    for (comma, _) in list.match_indices(',').filter(|(comma, _)| begins_assignment(&list[comma + 1..])) {
+        assignments.push(&list[start..comma]);
+        start = comma + 1;
+    }
+    assignments.push(&list[start..]);
+    assignments
 }
 
 /// Credential pairs: key of the name and key of its secret, in lowercase.

@@ -153,12 +153,14 @@ impl Settings {
 }
 
 /// Settings whose value is a file path.
-const PATHS: [&str; 11] = [
+const PATHS: [&str; 13] = [
     "milvus.grpc.caCertPath",
     "milvus.grpc.mtlsCertPath",
     "milvus.grpc.mtlsKeyPath",
     "milvus.storage.auth.credentialsFile",
     "backup.storage.auth.credentialsFile",
+    "milvus.storage.caCertPath",
+    "backup.storage.caCertPath",
     "milvus.storage.localPath",
     "eyrie.identity",
     "eyrie.storage.caCertPath",

@@ -43,6 +43,8 @@ pub struct StorageSettings {
     pub bucket_name: String,
     /// Milvus's local storage, if Milvus knows it by another path. It then sees no other directory of this host.
     pub volume: Option<Volume>,
+    /// The SAS token with which Milvus reads this storage when it copies a snapshot to another Azure account.
+    pub source_token: Option<Secret>,
 }
 
 /// A directory that Milvus sees under another path, as in a container.
@@ -58,7 +60,16 @@ impl StorageSettings {
     /// The location of a directory.
     pub(crate) fn local(kind: String, config: BucketConfig, volume: Option<Volume>) -> Self {
         let provider = Provider::Local;
-        Self { provider, kind, seen_by_milvus: None, config, root: String::new(), bucket_name: String::new(), volume }
+        Self {
+            provider,
+            kind,
+            seen_by_milvus: None,
+            config,
+            root: String::new(),
+            bucket_name: String::new(),
+            volume,
+            source_token: None,
+        }
     }
 
     /// The location of a bucket of `eyrie.yaml`. `root` is ignored for a directory, which Milvus sees at `local_path`.
@@ -243,11 +254,13 @@ pub(super) fn storage(get: &Get<'_>, name: &str, inherits: Option<&str>) -> Resu
     let url = BucketUrl::parse(&url).map_err(|error| section.wrong("bucketName", error.cause))?;
     let mut config = BucketConfig::new(url);
     config.region = section.text("region");
-    config.ca_file = get.text("eyrie.storage.caCertPath").map(PathBuf::from);
+    let ca_file = section.own("caCertPath").or(get.text("eyrie.storage.caCertPath")).or(section.text("caCertPath"));
+    config.ca_file = ca_file.map(PathBuf::from);
     let seen_by_milvus = set_endpoint(&section, provider, &mut config)?;
     set_credentials(&section, provider, &kind, by_machine, &mut config);
     let root = root_in_bucket(&section.text("rootPath").unwrap_or_default());
-    Ok(StorageSettings { provider, kind, seen_by_milvus, config, root, bucket_name, volume: None })
+    let source_token = section.own("sourceSASToken").filter(|_| provider == Provider::Azure).map(Secret::new);
+    Ok(StorageSettings { provider, kind, seen_by_milvus, config, root, bucket_name, volume: None, source_token })
 }
 
 fn provider(section: &Section<'_>, kind: &str) -> Result<Provider> {

@@ -89,6 +89,42 @@ fn the_guides_keys_are_understood_and_the_right_ones_named() {
 }
 
 #[test]
+fn each_storage_trusts_its_own_ca_and_the_backup_storage_inherits_one() {
+    let find = |set: &[&str]| {
+        let read = given("configVersion: v2\nmilvus: {storage: {caCertPath: /milvus}}", &[], set).unwrap();
+        assert_eq!(read.warnings, [""; 0]);
+        [read.settings.storage, read.settings.backup].map(|side| side.config.ca_file.unwrap().display().to_string())
+    };
+    assert_eq!(find(&[]), ["/milvus", "/milvus"]);
+    assert_eq!(find(&["backup.storage.caCertPath=/backup"]), ["/milvus", "/backup"]);
+    assert_eq!(find(&["eyrie.storage.caCertPath=/both"]), ["/milvus", "/both"]);
+}
+
+#[test]
+fn one_set_may_have_several_keys_and_a_value_may_have_commas() {
+    let list = "milvus.password=a,b=c,MILVUS_USER=me,milvus.etcd.endpoints=a:1,b:2,restore.persistence.enabled=true";
+    let settings = given("configVersion: v2", &[], &[list]).unwrap().settings;
+    assert_eq!((settings.milvus.user.unwrap().as_str(), settings.milvus.password.unwrap().reveal()), ("me", "a,b=c"));
+    assert_eq!(settings.etcd.endpoints, ["a:1", "b:2"]);
+}
+
+#[test]
+fn of_the_persistence_of_restores_only_its_place_and_its_encryption_are_ignored() {
+    let file = "configVersion: v2\nrestore: {persistence: {enabled: true, storage: {rootPath: /s, provider: local}}}";
+    let warnings = given(file, &[], &["restore.persistence.encryption.key=canary"]).unwrap().warnings;
+    assert!(
+        warnings.len() == 1 && warnings[0].ends_with(": restore.persistence.storage, restore.persistence.encryption"),
+        "{warnings:?}"
+    );
+}
+
+#[test]
+fn the_provider_of_the_backup_storage_has_a_second_name_in_version_1() {
+    let read = given("storage: {backupStorageType: local}", &[], &[]).unwrap();
+    assert_eq!(read.settings.backup.provider, Provider::Local);
+}
+
+#[test]
 fn every_key_changes_the_settings_or_is_named_as_ignored() {
     let crossed = given("minio: {crossStorage: true}", &[], &[]).unwrap();
     assert!(!crossed.settings.server_side_copy && crossed.given["transfer.mode"] == "streaming");

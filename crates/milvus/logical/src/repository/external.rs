@@ -54,6 +54,15 @@ impl External {
         Ok(External { address, spec })
     }
 
+    /// Adds the token with which Milvus reads `source`, the storage that it copies from, if the accounts differ.
+    pub(crate) fn copying_from(mut self, source: &StorageSettings) -> External {
+        if let (Some(token), Ok(mut spec)) = (&source.source_token, serde_json::from_str::<Value>(&self.spec)) {
+            spec["extfs"]["source_sas_token"] = token.reveal().trim().trim_start_matches('?').into();
+            self.spec = spec.to_string();
+        }
+        self
+    }
+
     /// URL of a key in the backup folder.
     pub(crate) fn at(&self, key: &str) -> String {
         format!("{}/{key}", self.address)
@@ -187,6 +196,22 @@ mod tests {
         assert_eq!(address, "azure://second.blob.core.windows.net/a-bucket/backup/one");
         let spec: Value = serde_json::from_str(&spec).unwrap();
         assert_eq!(spec["extfs"]["access_key_id"], "second");
+    }
+
+    #[test]
+    fn a_copy_between_azure_accounts_has_the_token_of_its_source() {
+        let (milvus, backups) = settings(&[
+            "minio.storageType=azure",
+            "milvus.storage.accountName=first",
+            "milvus.storage.sourceSASToken=?sig=1",
+            "backup.storage.accountName=second",
+        ]);
+        let token_for = |source| {
+            let external = External::of(&milvus, &backups, &BackupName::parse("one").unwrap()).unwrap();
+            serde_json::from_str::<Value>(&external.copying_from(source).spec).unwrap()["extfs"]["source_sas_token"]
+                .take()
+        };
+        assert_eq!([token_for(&milvus), token_for(&backups)], [json!("sig=1"), Value::Null]);
     }
 
     #[test]

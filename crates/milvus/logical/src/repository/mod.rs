@@ -6,6 +6,7 @@ pub(crate) mod external;
 pub(crate) mod journal;
 pub mod lock;
 pub mod object_roots;
+pub(crate) mod saved_restore;
 pub(crate) mod sealing;
 pub mod store;
 

@@ -8,6 +8,7 @@
 //! 200.
 
 mod connections;
+mod resume;
 mod secondary;
 mod tasks;
 mod wire;
@@ -32,7 +33,7 @@ use futures::future::BoxFuture;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use self::tasks::{TaskKind, Tasks};
+use self::tasks::{NewTask, TaskKind, Tasks};
 use super::Clients;
 use super::config::Settings;
 use crate::commands::{check, create, restore};
@@ -48,6 +49,18 @@ struct App {
     store: Store,
     tasks: Tasks,
     token: Option<Secret>,
+}
+
+/// Why a request has failed, with the task that it has begun if the client needs that.
+struct Failure {
+    error: Error,
+    task: Option<Box<Value>>,
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self { error, task: None }
+    }
 }
 
 type Shared = State<Arc<App>>;
@@ -77,21 +90,30 @@ pub async fn serve(
 
 fn router(app: Arc<App>) -> Router {
     let guarded = Router::new()
-        .route("/create", post(|app, headers, body| submit(app, headers, body, begin_create)))
+        .route("/create", post(create_backup))
         .route("/list", get(list))
         .route("/get_backup", get(get_backup))
         .route("/delete", delete(delete_backup))
         .route("/restore", post(|app, headers, body| submit(app, headers, body, begin_restore)))
         .route("/restore_secondary", post(|app, headers, body| submit(app, headers, body, secondary::begin)))
+        .route("/resume_restore", post(|app, headers, body| submit(app, headers, body, resume::resume)))
+        .route("/cleanup_failed_restore", post(|app, headers, body| submit(app, headers, body, resume::clean_up)))
+        .route("/has_l0", get(has_l0))
+        .route("/l0compact", post(compact_l0))
+        .route("/get_l0compact", get(compact_l0))
         .route("/get_restore", get(get_restore))
         .route("/tasks", get(list_tasks))
         .route("/cancel", delete(cancel))
         .route("/check", get(check_all))
         .layer(from_fn_with_state(app.clone(), guard));
     let open = Router::new()
-        .route("/hello", get(|| async { "Hello, this is the backup service" }))
+        .route("/hello", get(hello))
         .route("/docs/openapi.json", get(|| async { ([(header::CONTENT_TYPE, "application/json")], OPENAPI) }));
-    Router::new().nest("/api/v1", guarded.merge(open)).with_state(app)
+    Router::new().nest("/api/v1", guarded.merge(open)).route("/", get(hello)).with_state(app)
+}
+
+async fn hello() -> &'static str {
+    "Hello, this is the backup service"
 }
 
 async fn check_site(State(sites): State<Sites>, request: Request, next: Next) -> Response {
@@ -123,15 +145,26 @@ fn same(a: &[u8], b: &[u8]) -> bool {
 async fn submit<T, F>(State(app): Shared, headers: HeaderMap, body: Bytes, begin: fn(Arc<App>, T) -> F) -> Response
 where
     T: DeserializeOwned,
-    F: Future<Output = Result<Value>>,
+    F: Future<Output = Result<Value, Failure>>,
 {
     match (wire::parse(&body), wire::parse(&body)) {
-        (Ok(request), Ok(wire::RequestId { id })) => answer(&headers, &id, begin(app, request).await),
+        (Ok(request), Ok(wire::RequestId { id })) => respond(&headers, &id, begin(app, request).await),
         (Err(failure), _) | (_, Err(failure)) => answer(&headers, "", Err(failure)),
     }
 }
 
-async fn begin_create(app: Arc<App>, request: wire::Create) -> Result<Value> {
+/// The ID of the request becomes that of the task, so it is also taken from the header.
+async fn create_backup(State(app): Shared, headers: HeaderMap, body: Bytes) -> Response {
+    match wire::parse::<wire::Create>(&body) {
+        Ok(request) => {
+            let id = find_request_id(&headers, &request.request_id).to_owned();
+            respond(&headers, &id, begin_create(app, request, &id).await)
+        }
+        Err(failure) => answer(&headers, "", Err(failure)),
+    }
+}
+
+async fn begin_create(app: Arc<App>, request: wire::Create, request_id: &str) -> Result<Value, Failure> {
     let wait = !request.in_background;
     let mut options = request.options()?;
     options.recipients = app.settings.recipients()?;
@@ -148,22 +181,33 @@ async fn begin_create(app: Arc<App>, request: wire::Create) -> Result<Value> {
     };
     if app.tasks.running(TaskKind::Create, name.as_str()).await.is_some() {
         let next = "wait for it (GET /api/v1/get_backup), or cancel it (DELETE /api/v1/cancel)";
-        return Err(
-            Error::new(ErrorKind::Exists, format!("backup {} is already being created", name.as_str())).advise(next)
-        );
+        return Err(Error::new(ErrorKind::Exists, format!("backup {} is already being created", name.as_str()))
+            .advise(next)
+            .into());
     }
-    let task = app.tasks.begin(TaskKind::Create, name.as_str(), run).await?;
+    let task = app.tasks.name_after(request_id, TaskKind::Create, name.as_str()).await?;
+    let task = app.tasks.begin(task, run).await?;
     app.tasks.answer(&task, wait).await
 }
 
-async fn begin_restore(app: Arc<App>, request: wire::Restore) -> Result<Value> {
-    let wait = !request.in_background;
-    let (name, options) = request.options()?;
-    let settings = request.settings(&app.settings)?;
+async fn begin_restore(app: Arc<App>, request: wire::Restore) -> Result<Value, Failure> {
+    let task = request.task()?;
+    let (name, options) = request.options(&task.id)?;
+    let id = start_restore(&app, task, request.settings(&app.settings)?, name, options).await?;
+    app.tasks.answer(&id, !request.in_background).await
+}
+
+/// Returns the ID of the task.
+async fn start_restore(
+    app: &App,
+    task: NewTask,
+    settings: Settings,
+    name: BackupName,
+    options: restore::Options,
+) -> Result<String> {
     let clients = Clients::open(&settings).await?;
     // Report errors that can be detected in advance in the response, not in the task.
     restore::plan(&clients, &settings, &name, &options).await?;
-    let shown = name.clone();
     let run = async move |reporter: Reporter| {
         let clients = Clients::open(&settings).await?;
         let restored = restore::restore(&clients, &settings, &name, &options, &reporter).await?;
@@ -178,11 +222,15 @@ async fn begin_restore(app: Arc<App>, request: wire::Restore) -> Result<Value> {
             Some((name, why)) => Err(why.clone().context(name)),
         }
     };
-    let task = app.tasks.begin(TaskKind::Restore, shown.as_str(), run).await?;
-    app.tasks.answer(&task, wait).await
+    app.tasks.begin(task, run).await
 }
 
-async fn list(State(app): Shared, headers: HeaderMap) -> Response {
+async fn list(State(app): Shared, headers: HeaderMap, Query(asked): Parameters) -> Response {
+    if asked.get("collection_name").is_some_and(|name| !name.is_empty()) {
+        let failure = Error::new(ErrorKind::Request, "backups cannot be listed by `collection_name`")
+            .advise("omit it; GET /api/v1/get_backup shows the collections of a backup");
+        return answer(&headers, "", Err(failure));
+    }
     let listed = app.store.list().await.map(|listed| {
         let infos = listed.iter().filter(|one| one.state.is_finished()).filter_map(|one| one.info.as_ref());
         infos
@@ -222,6 +270,23 @@ async fn find(app: &App, asked: &BTreeMap<String, String>) -> Result<Value> {
     Ok(wire::summary(&app.store.read(&name).await?.info))
 }
 
+/// Whether a backup has segments with only deletes.
+async fn has_l0(State(app): Shared, headers: HeaderMap, Query(asked): Parameters) -> Response {
+    let text = |key: &str| asked.get(key).map_or("", String::as_str);
+    let found = async {
+        let name = wire::name(text("backup_name"))?;
+        let settings = wire::elsewhere(&app.settings, text("bucket_name"), text("path"))?;
+        let collections = Store::open(&settings)?.read(&name).await?.info.collection_backups;
+        let has_l0 = collections.iter().any(|one| !one.l0_segments.is_empty() || one.segments().any(|one| one.is_l0));
+        Ok(json!({ "backup_name": name.as_str(), "has_l0": has_l0 }))
+    };
+    answer(&headers, "", found.await)
+}
+
+async fn compact_l0(headers: HeaderMap) -> Response {
+    answer(&headers, "", Err(restore::refuse_l0_compaction()))
+}
+
 async fn delete_backup(State(app): Shared, headers: HeaderMap, Query(asked): Parameters) -> Response {
     let deleted = async {
         let name: BackupName = wire::name(asked.get("backup_name").map_or("", String::as_str))?;
@@ -258,14 +323,24 @@ async fn check_all(State(app): Shared, headers: HeaderMap) -> Response {
     answer(&headers, "", seen)
 }
 
-/// Formats a response like milvus-backup, with a matching HTTP status.
-fn answer(headers: &HeaderMap, id: &str, data: Result<Value>) -> Response {
+/// The ID in the body of a request, or else that in its header.
+fn find_request_id<'a>(headers: &'a HeaderMap, of_body: &'a str) -> &'a str {
     let header = headers.get("request_id").and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let id = if id.is_empty() { header } else { id };
+    if of_body.is_empty() { header } else { of_body }
+}
+
+/// The response to a request that begins no task.
+fn answer(headers: &HeaderMap, id: &str, data: Result<Value>) -> Response {
+    respond(headers, id, data.map_err(Failure::from))
+}
+
+/// Formats a response like milvus-backup, with a matching HTTP status.
+fn respond(headers: &HeaderMap, id: &str, data: Result<Value, Failure>) -> Response {
+    let id = find_request_id(headers, id);
     let (status, code, message, data) = match data {
         // Tasks that an earlier release has recorded contain hashes.
         Ok(data) => (StatusCode::OK, 0, "success".to_owned(), wire::without_password_hashes(data)),
-        Err(failure) => {
+        Err(Failure { error: failure, task }) => {
             let (status, code) = match failure.kind {
                 ErrorKind::Request | ErrorKind::Config => (StatusCode::BAD_REQUEST, 400),
                 ErrorKind::NotFound => (StatusCode::NOT_FOUND, 404),
@@ -277,7 +352,7 @@ fn answer(headers: &HeaderMap, id: &str, data: Result<Value>) -> Response {
                     (StatusCode::INTERNAL_SERVER_ERROR, 3)
                 }
             };
-            (status, code, failure.to_string(), Value::Null)
+            (status, code, failure.to_string(), task.map_or(Value::Null, |task| *task))
         }
     };
     let body = json!({ "requestId": id, "code": code, "msg": message, "data": data });

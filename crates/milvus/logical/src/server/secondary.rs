@@ -8,13 +8,15 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::tasks::TaskKind;
-use super::{App, wire};
+use super::{App, Failure, wire};
 use crate::commands::secondary::{self, Options};
 use crate::{Clients, Error, ErrorKind, Result};
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct RestoreSecondary {
+    #[serde(rename = "requestId")]
+    request_id: String,
     backup_name: String,
     #[serde(rename = "sourceClusterID")]
     source_cluster_id: String,
@@ -27,23 +29,21 @@ pub(super) struct RestoreSecondary {
     enable_resume: bool,
 }
 
-pub(super) async fn begin(app: Arc<App>, request: RestoreSecondary) -> Result<Value> {
-    let unsupported = [("path", !request.path.is_empty()), ("enableResume", request.enable_resume)];
-    if let Some((name, _)) = unsupported.into_iter().find(|(_, given)| *given) {
-        let what = format!("`{name}` is not supported here; nothing was changed");
-        return Err(Error::new(ErrorKind::Unsupported, what).advise("omit this field"));
+pub(super) async fn begin(app: Arc<App>, request: RestoreSecondary) -> Result<Value, Failure> {
+    if request.enable_resume {
+        return Err(secondary::refuse_resumption().into());
     }
     let name = wire::name(&request.backup_name)?;
     let options = Options::new(&request.source_cluster_id, &request.target_cluster_id)?;
     if app.tasks.running(TaskKind::Restore, name.as_str()).await.is_some() {
         let what = format!("the backup {name} is already being restored");
-        return Err(Error::new(ErrorKind::Exists, what).advise("wait until it finishes (GET /api/v1/tasks)"));
+        return Err(Error::new(ErrorKind::Exists, what).advise("wait until it finishes (GET /api/v1/tasks)").into());
     }
     // Report errors that can be detected in advance in the response, not in the task.
-    let clients = Clients::open(&app.settings).await?;
-    secondary::plan(&clients, &app.settings, &name, &options).await?;
-    let settings = app.settings.clone();
-    let shown = name.clone();
+    let settings = wire::elsewhere(&app.settings, "", &request.path)?;
+    let clients = Clients::open(&settings).await?;
+    secondary::plan(&clients, &settings, &name, &options).await?;
+    let task = app.tasks.name_after(&request.request_id, TaskKind::Restore, name.as_str()).await?;
     let run = async move |reporter: Reporter| {
         let clients = Clients::open(&settings).await?;
         let never = Box::pin(std::future::pending());
@@ -52,6 +52,6 @@ pub(super) async fn begin(app: Arc<App>, request: RestoreSecondary) -> Result<Va
         let collections: Vec<Value> = filled.collections.iter().map(task).collect();
         Ok(json!({ "collection_restore_tasks": collections }))
     };
-    let task = app.tasks.begin(TaskKind::Restore, shown.as_str(), run).await?;
+    let task = app.tasks.begin(task, run).await?;
     app.tasks.answer(&task, !request.in_background).await
 }

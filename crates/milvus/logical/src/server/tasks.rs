@@ -21,9 +21,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, oneshot, watch};
 
+use super::Failure;
 use crate::limits::TASKS_KEPT;
 use crate::repository::lock::{LockGuard, LockRecord};
 use crate::repository::read_record;
+use crate::repository::saved_restore::TaskId;
 use crate::{Error, ErrorKind, Result};
 
 /// Folder in the backup storage; not a valid name of a backup.
@@ -38,6 +40,25 @@ const FAILED: i32 = 3;
 pub(super) enum TaskKind {
     Create,
     Restore,
+}
+
+/// A task that is about to begin. It takes the place of an ended one with the same ID.
+#[derive(Debug)]
+pub(super) struct NewTask {
+    pub(super) id: TaskId,
+    pub(super) kind: TaskKind,
+    /// The name of the backup.
+    pub(super) name: String,
+    /// Set for a restore that can be resumed by its ID.
+    pub(super) resumable: Option<BackupLocation>,
+}
+
+/// Where a request has looked for its backup. An empty text stands for the configured value.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct BackupLocation {
+    pub(super) bucket_name: String,
+    pub(super) path: String,
 }
 
 /// Persisted state of a task.
@@ -57,6 +78,8 @@ struct Record {
     end_time: u64,
     #[serde(default)]
     data: Value,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    resumable: Option<BackupLocation>,
 }
 
 struct Task {
@@ -83,6 +106,8 @@ pub(super) struct Tasks {
     server: String,
     /// This server's tasks.
     tasks: Arc<Mutex<BTreeMap<String, Task>>>,
+    /// Held while a task begins, so that two requests cannot take the same ID.
+    beginning: Arc<Mutex<()>>,
 }
 
 impl Tasks {
@@ -94,20 +119,44 @@ impl Tasks {
             Error::new(ErrorKind::Exists, "another server has the same random name").advise("restart the server")
         };
         let claim = LockGuard::take(&bucket, &server_key(&server), taken).await?;
-        Ok((Tasks { bucket, server, tasks: Arc::default() }, claim))
+        Ok((Tasks { bucket, server, tasks: Arc::default(), beginning: Arc::default() }, claim))
+    }
+
+    /// A task whose ID is that of its request, as in milvus-backup, unless a running task has it.
+    pub(super) async fn name_after(&self, request_id: &str, kind: TaskKind, name: &str) -> Result<NewTask> {
+        let task = NewTask { id: TaskId::random(), kind, name: name.to_owned(), resumable: None };
+        let Ok(id) = TaskId::parse(request_id) else { return Ok(task) };
+        let is_taken = self.find(id.as_str()).await?.is_some_and(|(record, _)| record.state_code == EXECUTING);
+        Ok(if is_taken { task } else { NewTask { id, ..task } })
+    }
+
+    /// Where the backup of an ended restore is, if that has begun with `enableResume`.
+    ///
+    /// # Errors
+    /// The task is running.
+    pub(super) async fn find_resumable(&self, id: &TaskId) -> Result<Option<BackupLocation>> {
+        match self.find(id.as_str()).await? {
+            Some((record, _)) if record.state_code == EXECUTING => Err(is_running(id.as_str())),
+            found => Ok(found.and_then(|(record, _)| record.resumable)),
+        }
     }
 
     /// Starts a task on its own thread; returns its id.
-    pub(super) async fn begin<R, F>(&self, kind: TaskKind, name: &str, run: R) -> Result<String>
+    pub(super) async fn begin<R, F>(&self, task: NewTask, run: R) -> Result<String>
     where
         R: FnOnce(Reporter) -> F + Send + 'static,
         F: Future<Output = Result<Value>>,
     {
         self.forget_oldest().await?;
+        let _turn = self.beginning.lock().await;
+        if self.find(task.id.as_str()).await?.is_some_and(|(record, _)| record.state_code == EXECUTING) {
+            return Err(is_running(task.id.as_str()));
+        }
         let record = Record {
-            id: ids::random_hex(16),
-            kind,
-            name: name.to_owned(),
+            id: task.id.to_string(),
+            kind: task.kind,
+            name: task.name,
+            resumable: task.resumable,
             state_code: EXECUTING,
             server: self.server.clone(),
             error: String::new(),
@@ -175,14 +224,18 @@ impl Tasks {
     }
 
     /// The response for a task: immediately, or with `wait` after it has ended.
-    pub(super) async fn answer(&self, id: &str, wait: bool) -> Result<Value> {
+    pub(super) async fn answer(&self, id: &str, wait: bool) -> Result<Value, Failure> {
         if wait {
             let ended = self.tasks.lock().await.get(id).map(|task| task.ended.clone());
             if let Some(mut ended) = ended {
                 let _ = ended.wait_for(|ended| *ended).await;
             }
-            if let Some(failure) = self.tasks.lock().await.get(id).and_then(|task| task.failure.clone()) {
-                return Err(failure);
+            if let Some(task) = self.tasks.lock().await.get(id)
+                && let Some(error) = task.failure.clone()
+            {
+                // The client needs the ID to resume it.
+                let task = task.record.resumable.as_ref().map(|_| Box::new(shown(&task.record, &task.progress)));
+                return Err(Failure { error, task });
             }
         }
         Ok(self.get(id).await?.unwrap_or_default())
@@ -190,10 +243,20 @@ impl Tasks {
 
     /// One task.
     pub(super) async fn get(&self, id: &str) -> Result<Option<Value>> {
-        if let Some(task) = self.tasks.lock().await.get(id) {
-            return Ok(Some(shown(&task.record, &task.progress)));
+        Ok(self.find(id).await?.map(|(record, progress)| shown(&record, &progress)))
+    }
+
+    /// The newest task with an ID. Another server may have resumed a task that has ended here.
+    async fn find(&self, id: &str) -> Result<Option<(Record, Arc<Progress>)>> {
+        let own = self.tasks.lock().await.get(id).map(|task| (task.record.clone(), task.progress.clone()));
+        if own.as_ref().is_some_and(|(record, _)| record.state_code == EXECUTING) {
+            return Ok(own);
         }
-        Ok(self.remembered(&key(id)).await?.map(|record| shown(&record, &Progress::default())))
+        Ok(match (self.remembered(&key(id)).await, own) {
+            (Ok(Some(stored)), _) if stored.server != self.server => Some((stored, Arc::default())),
+            (_, Some(own)) => Some(own),
+            (stored, None) => stored?.map(|record| (record, Arc::default())),
+        })
     }
 
     /// All tasks, oldest first.
@@ -211,8 +274,7 @@ impl Tasks {
     /// Reads the record of a task; it has failed if its server is no longer active.
     async fn remembered(&self, key: &str) -> Result<Option<Record>> {
         // The id comes from a request: accept only valid task ids.
-        if !key.strip_suffix(".json").is_some_and(|id| !id.is_empty() && id.bytes().all(|c| c.is_ascii_alphanumeric()))
-        {
+        if key.strip_suffix(".json").is_none_or(|id| TaskId::parse(id).is_err()) {
             return Ok(None);
         }
         // Ignore objects that are not task records.
@@ -313,6 +375,9 @@ fn shown(record: &Record, progress: &Progress) -> Value {
         "id": record.id, "kind": record.kind, "name": record.name, "state_code": record.state_code,
         "errorMessage": record.error, "start_time": record.start_time, "end_time": record.end_time, "progress": progress,
     });
+    if record.resumable.is_some() {
+        shown["enableResume"] = true.into();
+    }
     if let (Value::Object(shown), Value::Object(data)) = (&mut shown, &record.data) {
         // Keep the task's own id and state, which clients use to query it.
         data.iter().filter(|(name, _)| *name != "id" && *name != "state_code").for_each(|(name, value)| {
@@ -320,6 +385,11 @@ fn shown(record: &Record, progress: &Progress) -> Value {
         });
     }
     shown
+}
+
+fn is_running(id: &str) -> Error {
+    Error::new(ErrorKind::Exists, format!("the task {id} is running; nothing was changed"))
+        .advise("wait for it (GET /api/v1/get_restore), or cancel it (DELETE /api/v1/cancel)")
 }
 
 fn key(id: &str) -> String {

@@ -9,8 +9,9 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::super::config::Settings;
+use super::tasks::{BackupLocation, NewTask, TaskKind};
 use crate::commands::create::{self, Format, Strategy};
-use crate::commands::restore::{self, Changes, Single, Without};
+use crate::commands::restore::{self, Changes, RequestedMethod, Resumption, Single, TaskId, Without};
 use crate::{Error, ErrorKind, Result};
 
 /// The ID that every request with a body may have.
@@ -24,6 +25,8 @@ pub(super) struct RequestId {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Create {
+    #[serde(rename = "requestId")]
+    pub(super) request_id: String,
     backup_name: String,
     collection_names: Vec<String>,
     #[serde(rename = "async")]
@@ -87,6 +90,11 @@ pub(super) struct Restore {
     ezk_mapping: BTreeMap<String, String>,
     strategy: String,
     secondaries: Vec<Value>,
+    snapshot_source: String,
+    /// The ID that the client has chosen for the task.
+    id: String,
+    #[serde(rename = "enableResume")]
+    enable_resume: bool,
 }
 
 /// Mapping of source to target names.
@@ -182,17 +190,15 @@ impl Restore {
         elsewhere(settings, &self.bucket_name, &self.path)
     }
 
-    pub(super) fn options(&self) -> Result<(BackupName, restore::Options)> {
-        if !self.secondaries.is_empty() {
-            let what = "`secondaries` is not supported here; nothing was changed";
-            let next = "omit this field, or use milvus-backup; for a new standby, use restore_secondary";
-            return Err(Error::new(ErrorKind::Unsupported, what).advise(next));
-        }
-        // milvus-backup's strategy names are accepted without effect: backup format and Milvus version determine the
-        // import method.
-        if !["", "auto", "per_seg", "merged_seg", "restore_snap"].contains(&self.strategy.as_str()) {
-            return Err(wrong(format!("unknown restore strategy `{}`", self.strategy)));
-        }
+    pub(super) fn task(&self) -> Result<NewTask> {
+        let id = if self.id.is_empty() { TaskId::random() } else { TaskId::parse(&self.id)? };
+        let location = BackupLocation { bucket_name: self.bucket_name.clone(), path: self.path.clone() };
+        let resumable = self.enable_resume.then_some(location);
+        Ok(NewTask { id, kind: TaskKind::Restore, name: name(&self.backup_name)?.to_string(), resumable })
+    }
+
+    /// `id` is that of the task.
+    pub(super) fn options(&self, id: &TaskId) -> Result<(BackupName, restore::Options)> {
         let mut renames = Renames::parse("", &self.collection_suffix).map_err(unparsable)?;
         for (old, new) in &self.collection_renames {
             renames.rules.extend(Renames::parse(&format!("{old}:{new}"), "").map_err(unparsable)?.rules);
@@ -225,8 +231,12 @@ impl Restore {
             skip_create_collection: self.skip_create_collection,
             rbac: self.rbac,
             changes,
+            resumption: if self.enable_resume { Resumption::Saved(id.clone()) } else { Resumption::WithoutId },
             ..restore::Options::default()
         };
+        let has_secondaries = !self.secondaries.is_empty();
+        RequestedMethod { strategy: &self.strategy, snapshot_source: &self.snapshot_source, has_secondaries }
+            .check(&options)?;
         Ok((name(&self.backup_name)?, options))
     }
 }

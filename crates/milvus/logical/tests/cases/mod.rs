@@ -15,6 +15,7 @@ mod newer;
 mod privileges;
 mod recorded;
 mod replacement;
+mod resumed;
 mod sealed;
 mod segment_lists;
 mod staged;

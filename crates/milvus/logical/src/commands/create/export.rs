@@ -71,6 +71,7 @@ impl Run<'_> {
         let request = request!(name, DescribeSnapshotRequest { name: snapshot.to_owned() });
         let described = self.milvus.describe_snapshot(request).await?;
         let target = External::of(&self.settings.storage, &self.settings.backup, self.name)?;
+        let target = target.copying_from(&self.settings.storage);
         let request = pb::ExportSnapshotRequest {
             target_s3_path: target.at(bundle::BUNDLE),
             external_spec: target.spec.clone(),

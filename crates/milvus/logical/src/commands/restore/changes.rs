@@ -8,7 +8,7 @@ use eyrie_api::milvus as pb;
 use eyrie_milvus_formats::logical::CollectionName;
 use eyrie_milvus_formats::logical::meta::{BackupInfo, CollectionBackup, KeyValue};
 use prost::Message;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use crate::commands::create::{physical, time_of};
 use crate::{Error, ErrorKind, Result};
@@ -29,7 +29,7 @@ pub struct Changes {
 }
 
 /// Settings to omit, by name. The REST API has them as `skipParams`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Without {
     /// Collection properties.

@@ -135,7 +135,7 @@ impl Run<'_> {
         tasks.first().map(ToString::to_string).ok_or_else(none)
     }
 
-    async fn state(&self, task: &str) -> Result<(ImportState, String)> {
+    pub(super) async fn state(&self, task: &str) -> Result<(ImportState, String)> {
         let state =
             self.milvus.get_import_state(pb::GetImportStateRequest { task: task.parse().unwrap_or_default() }).await?;
         let info = |key: &str| state.infos.iter().find(|pair| pair.key == key).map(|pair| pair.value.clone());

@@ -8,6 +8,7 @@ use eyrie_milvus_formats::logical::meta::{
 use eyrie_milvus_formats::logical::{CollectionName, Filter, Grouping, Renames};
 
 use super::changes::Changes;
+use super::resume::Resumption;
 use crate::{Error, ErrorKind, Result};
 
 /// Options of a restore.
@@ -39,6 +40,8 @@ pub struct Options {
     pub keep_journal: bool,
     /// Changes to the restored collections.
     pub changes: Changes,
+    /// The ID by which the restore can be resumed, if it has one.
+    pub resumption: Resumption,
 }
 
 impl Options {
@@ -122,8 +125,14 @@ impl Item {
 /// Selects the collections to restore and their target names, without accessing Milvus.
 ///
 /// # Errors
-/// Two collections would get the same name, a requested name is not in the backup, or nothing is selected.
+/// The options contradict each other, two collections would get the same name, a requested name is not in the backup, or
+/// nothing is selected.
 pub fn items(info: &BackupInfo, options: &Options) -> Result<Vec<Item>> {
+    if options.drop_exist_collection && options.skip_create_collection {
+        let what = "--drop_exist_collection replaces a collection, but --skip_create_collection adds rows to it";
+        return Err(Error::new(ErrorKind::Request, what).advise("pass only one of them"));
+    }
+
     let is_exported = info.format == FORMAT_SNAPSHOT;
     let mut items = Vec::new();
     let mut targets = BTreeSet::new();

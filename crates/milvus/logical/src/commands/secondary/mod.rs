@@ -184,6 +184,12 @@ pub async fn restore(
     Ok(filled)
 }
 
+/// The refusal of milvus-backup's option to resume such a restore.
+pub fn refuse_resumption() -> Error {
+    Error::new(ErrorKind::Unsupported, "Eyrie cannot resume the restore of a standby cluster; nothing was changed")
+        .advise("omit --enable_resume (`enableResume`). If the restore then fails, deploy the standby again")
+}
+
 /// State shared by all collections of a run.
 struct Run<'r> {
     milvus: &'r Milvus,
