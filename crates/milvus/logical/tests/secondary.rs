@@ -100,6 +100,25 @@ pub(crate) fn name() -> BackupName {
 }
 
 #[tokio::test]
+async fn a_secondary_gets_the_schema_version_of_the_source_unless_its_release_would_reset_it() {
+    for (release, keeps_version) in [("v2.6.28", true), ("v3.0.5", false), ("v3.0.6", true)] {
+        let mut world = world().await;
+        world.standby.state().version = release.into();
+        world.clients.milvus = Milvus::connect(&world.settings.milvus).await.unwrap();
+        let mut info = backup();
+        info.collection_backups[0].schema.as_mut().unwrap().version = 2;
+        world.write(&info).await;
+
+        if keeps_version {
+            world.restore().await.unwrap();
+            assert_eq!(world.standby.state().collections["zoo.birds"].schema.version, 2);
+        } else {
+            assert!(world.refused(ErrorKind::Unsupported).await.contains("zoo.birds"));
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_new_secondary_gets_everything_with_the_same_ids() {
     let world = world().await;
     world.write(&backup()).await;

@@ -1,11 +1,12 @@
 //! Checks the target cluster: it must be configured as a secondary of the source, and unused.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use eyrie_api::milvus as pb;
-use eyrie_milvus_client::Milvus;
 use eyrie_milvus_client::milvus::poll_backoff;
+use eyrie_milvus_client::{Milvus, Version};
 use eyrie_milvus_formats::logical::meta::BackupInfo;
 use tokio::time::Instant;
 
@@ -16,11 +17,15 @@ use crate::{Error, ErrorKind, Result};
 pub(super) const NEW_TARGET: &str =
     "deploy a new Milvus, configure it as a secondary, keep replication stopped, and restore into it";
 
+/// The releases that reject inserts of another schema version, but give each new collection the version 0.
+const RESET_SCHEMA_VERSIONS: Range<Version> = Version(3, 0, 0)..Version(3, 0, 6);
+
 /// Checks the target; returns the source's physical channels, each with the corresponding channel of the target.
 ///
 /// # Errors
-/// The target is not a secondary of the source, or already contains data.
+/// The target is not a secondary of the source, already contains data, or could not follow the source.
 pub(super) async fn check(milvus: &Milvus, info: &BackupInfo, options: &Options) -> Result<BTreeMap<String, String>> {
+    check_schema_versions(milvus, info)?;
     let channels = configured(milvus, options).await?;
     if let Some(unknown) = info.physical_channel_names.iter().find(|name| !channels.contains_key(*name)) {
         let what = format!(
@@ -34,6 +39,22 @@ pub(super) async fn check(milvus: &Milvus, info: &BackupInfo, options: &Options)
     }
     free(milvus, info).await?;
     Ok(channels)
+}
+
+fn check_schema_versions(milvus: &Milvus, info: &BackupInfo) -> Result<()> {
+    let mut collections = info.collection_backups.iter();
+    let changed = collections.find(|one| one.schema.as_ref().is_some_and(|schema| schema.version > 0));
+    let Some(collection) = changed.filter(|_| RESET_SCHEMA_VERSIONS.contains(&milvus.version())) else { return Ok(()) };
+
+    let what = format!(
+        "the schema of {}.{} was altered after its creation, so a standby with Milvus {} would reject its replicated \
+         inserts; nothing was changed",
+        collection.database(),
+        collection.collection_name,
+        milvus.version_text()
+    );
+    let next = format!("upgrade the standby to Milvus {} or later", RESET_SCHEMA_VERSIONS.end);
+    Err(Error::new(ErrorKind::Unsupported, what).advise(next))
 }
 
 /// Waits for the replicate configuration.
