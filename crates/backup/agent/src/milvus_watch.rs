@@ -22,6 +22,14 @@ use serde::{Deserialize, Serialize};
 use crate::Status;
 use crate::limits::{MILVUS_MOVE_VALID_MS, MILVUS_WATCH_PAUSE};
 
+/// In a container, the file of `milvus.settings` is a copy, which shows no later change.
+const HIDDEN_SETTINGS: &str = concat!(
+    "Milvus hides its addresses in the report of its settings, so the agent may notice a move to another bucket or broker \
+     only when new objects or messages are missing. After such a move, run `",
+    eyrie_text::command_name!("init"),
+    "` with --replace"
+);
+
 /// What the last agent of this configuration follows, and what it has seen of Milvus.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Followed {
@@ -31,6 +39,9 @@ pub struct Followed {
     reported: Option<Locations>,
     /// By the file of Milvus's settings at that time.
     of_file: Option<Locations>,
+    /// By the last report, while Milvus hides its addresses. It has only some locations, and so may `reported` then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    visible: Option<Locations>,
     /// Whether the store says which queue Milvus uses. The row log then follows a switch, or reports that it cannot.
     #[serde(default)]
     follows_switches: bool,
@@ -54,23 +65,43 @@ impl Followed {
         self.agent.compare(&locate(config))
     }
 
-    /// Takes Milvus's present locations, by its report or else by its file.
+    /// Takes the locations in a report that hides addresses.
+    fn see_visible(&mut self, now: Locations) {
+        self.reported.get_or_insert_with(|| now.clone());
+        self.visible = Some(now);
+    }
+
+    /// Takes Milvus's present locations, by its complete report, or else by its file and by what its reports show.
     fn find_changes(&mut self, reported: Option<Locations>, of_file: Option<Locations>) -> Option<String> {
         self.of_file = self.of_file.take().or(of_file.clone());
-        let (now, earlier) = match reported {
-            Some(now) => (now.clone(), &*self.reported.get_or_insert(now)),
-            // one that has reported before is stopped
-            None if self.reported.is_some() => return self.moved.clone().map(|(how, _)| how),
-            None => (of_file?, self.of_file.as_ref()?),
+        let mut moves = match (reported, &self.visible) {
+            (Some(now), _) => {
+                let first = self.reported.take().unwrap_or_default().or(&now);
+                (self.reported, self.visible) = (Some(first), None);
+                self.list_moves(Some(&now), self.reported.as_ref())
+            }
+            // one that has reported all its locations before is stopped
+            (None, None) if self.reported.is_some() => return self.moved.clone().map(|(how, _)| how),
+            (None, visible) => self.list_moves(visible.as_ref(), self.reported.as_ref()),
         };
+        if self.visible.is_some() || self.reported.is_none() {
+            let mut in_file = self.list_moves(of_file.as_ref(), self.of_file.as_ref());
+            in_file.retain(|one| moves.iter().all(|known| known.key != one.key));
+            moves.append(&mut in_file);
+        }
+
         let describe =
             |one: &Difference| format!("Milvus's `{}` is {}, but the agent's is {}", one.key, one.own, one.other);
+        (!moves.is_empty()).then(|| moves.iter().map(describe).collect::<Vec<_>>().join("; "))
+    }
+
+    fn list_moves(&self, now: Option<&Locations>, earlier: Option<&Locations>) -> Vec<Difference> {
+        let Some((now, earlier)) = now.zip(earlier) else { return Vec::new() };
         let mut moves = now.find_moves(earlier, &self.agent);
-        if self.follows_switches && is_other_queue(&now, &self.agent) {
+        if self.follows_switches && is_other_queue(now, &self.agent) {
             moves.retain(|one| !one.key.starts_with("milvus.queue."));
         }
-        let moves: Vec<String> = moves.iter().map(describe).collect();
-        (!moves.is_empty()).then(|| moves.join("; "))
+        moves
     }
 }
 
@@ -94,17 +125,16 @@ pub(crate) async fn watch(config: &Config, status: &Status, reporter: &Reporter)
         let reported = match milvus.read_report().await {
             SettingsReport::Shown(running) => running.resolve(mode),
             SettingsReport::Absent => None,
-            SettingsReport::Hidden => {
-                // it is not stopped, so its file of settings counts from now on
-                followed.reported = None;
+            SettingsReport::Hidden(visible) => {
+                followed.see_visible(visible.locate(mode));
                 if !std::mem::replace(&mut has_warned, true) {
-                    reporter.warn(describe_hidden_settings(milvus.read_file().is_some()));
+                    reporter.info(HIDDEN_SETTINGS);
                 }
                 None
             }
         };
         let [reported, of_file] = [reported, milvus.read_file()].map(|settings| settings.as_ref().map(Locations::of));
-        if reported.iter().chain(&of_file).any(|now| is_other_queue(now, &followed.agent)) {
+        if reported.iter().chain(&of_file).chain(&followed.visible).any(|now| is_other_queue(now, &followed.agent)) {
             followed.follows_switches = has_queue_type(config, section).await.unwrap_or(followed.follows_switches);
         }
         let changed = followed.find_changes(reported, of_file);
@@ -128,15 +158,6 @@ pub(crate) async fn watch(config: &Config, status: &Status, reporter: &Reporter)
         }
         tokio::time::sleep(MILVUS_WATCH_PAUSE).await;
     }
-}
-
-fn describe_hidden_settings(has_file: bool) -> String {
-    let consequence = if has_file {
-        "notices a move to another bucket or queue only in the file of `milvus.settings`"
-    } else {
-        "cannot notice a move to another bucket or queue. Set `milvus.settings` to Milvus's file of settings"
-    };
-    format!("Milvus hides its addresses in the report of its settings, so the agent {consequence}")
 }
 
 fn is_other_queue(milvus: &Locations, agent: &Locations) -> bool {
@@ -208,6 +229,23 @@ mod tests {
             followed.find_changes(Some(on("rocksmq")), None);
             assert_eq!(followed.find_changes(Some(on("woodpecker")), None).is_none(), follows_switches);
         }
+    }
+
+    #[test]
+    fn an_upgrade_that_hides_the_addresses_is_no_move_but_a_visible_change_is_one() {
+        let visible = |storage: &str| {
+            let report = format!(r#"{{"commonstoragetype": "{storage}[F]", "localstoragepath": "/data[F]"}}"#);
+            eyrie_deployment::settings::VisibleSettings::parse(report.as_bytes()).locate(Mode::Standalone)
+        };
+        let mut followed = Followed { agent: at("old"), ..Followed::default() };
+        followed.find_changes(Some(at("old")), Some(at("old")));
+
+        followed.see_visible(visible("remote"));
+        assert_eq!(followed.find_changes(None, Some(at("old"))), None);
+        assert!(followed.find_changes(None, Some(at("new"))).is_some_and(|how| how.contains("s3://new")));
+
+        followed.see_visible(visible("local"));
+        assert!(followed.find_changes(None, Some(at("old"))).is_some_and(|how| how.contains("/data")));
     }
 
     #[test]

@@ -23,6 +23,9 @@ const KEYS: [&str; 9] = [
     "milvus.queue.namespace",
 ];
 
+/// The value of `milvus.bucket.url` for a Milvus that hides the name of its bucket. It differs only from a folder.
+const UNNAMED_BUCKET: &str = "a bucket";
+
 /// The values that these settings must have for a Milvus. It has no secrets.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Locations(BTreeMap<String, Vec<String>>);
@@ -57,10 +60,29 @@ impl Locations {
     #[must_use]
     pub fn keep_names(mut self) -> Self {
         let is_name = |key: &str, value: &str| match key {
-            "milvus.bucket.url" => value.contains("://") && !value.starts_with("file:"),
+            "milvus.bucket.url" => is_bucket(value),
             _ => ["milvus.root", "milvus.root-path", "milvus.queue.type"].contains(&key),
         };
         self.0.retain(|key, values| values.iter().all(|value| is_name(key, value)));
+        self
+    }
+
+    /// These locations, and those of `other` that they do not have.
+    #[must_use]
+    pub fn or(mut self, other: &Self) -> Self {
+        self.0.retain(|_, values| *values != [UNNAMED_BUCKET]);
+        Self(other.0.clone().into_iter().chain(self.0).collect())
+    }
+
+    /// Only those with certain keys.
+    pub(crate) fn keep(mut self, is_kept: impl Fn(&str) -> bool) -> Self {
+        self.0.retain(|key, _| is_kept(key));
+        self
+    }
+
+    /// Adds that the objects are in a bucket whose name is not known.
+    pub(crate) fn with_unnamed_bucket(mut self) -> Self {
+        self.0.insert("milvus.bucket.url".to_owned(), vec![UNNAMED_BUCKET.to_owned()]);
         self
     }
 
@@ -68,7 +90,7 @@ impl Locations {
     pub fn compare(&self, other: &Self) -> Vec<Difference> {
         let describe = |(key, own): (&String, &Vec<String>)| {
             let others = other.0.get(key)?;
-            let is_same = own.iter().any(|own| others.iter().any(|other| simplify(own) == simplify(other)));
+            let is_same = own.iter().any(|own| others.iter().any(|other| may_be_same(own, other)));
             let [own, other] = [own, others].map(|values| match values.join(",") {
                 text if text.is_empty() => "empty".to_owned(),
                 text => printable(text).to_string(),
@@ -155,6 +177,16 @@ fn refuse(differences: &[Difference], advice: &str) -> Result<()> {
     let differences: Vec<String> = differences.iter().map(describe).collect();
     let cause = format!("the agent does NOT back up the data of this Milvus: {}", differences.join("; "));
     Err(Error::unsupported(cause).advise(advice))
+}
+
+fn may_be_same(one: &str, other: &str) -> bool {
+    simplify(one) == simplify(other)
+        || one == UNNAMED_BUCKET && is_bucket(other)
+        || other == UNNAMED_BUCKET && is_bucket(one)
+}
+
+fn is_bucket(url: &str) -> bool {
+    url.contains("://") && !url.starts_with("file:")
 }
 
 fn simplify(location: &str) -> &str {

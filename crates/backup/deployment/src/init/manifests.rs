@@ -294,7 +294,8 @@ pub(super) fn pod_state(pod: &Value) -> AgentState {
 
 /// The mount and the volume of a path of Milvus, if another pod can have them too.
 fn shared_mount(milvus: &Workload, path: &str) -> Option<(Value, Value)> {
-    let Mount { mount, volume } = milvus.mount_of(path)?;
+    let of_ca = milvus.find_added_ca().filter(|(file, _)| file == path).map(|(_, mount)| mount);
+    let Mount { mount, volume } = of_ca.or_else(|| milvus.mount_of(path))?;
     let is_private = |volume: &Value| volume["emptyDir"].is_object() || volume["ephemeral"].is_object();
     Some((mount, volume.filter(|volume| !is_private(volume))?))
 }

@@ -116,6 +116,31 @@ fn a_file_of_a_connection_is_mounted_or_else_copied() {
 }
 
 #[test]
+fn the_ca_that_the_operator_adds_to_those_of_the_system_is_mounted() {
+    let system = json!({"name": "trust", "mountPath": "/etc/ssl/certs/ca-certificates.crt", "subPath": "ca.crt"});
+    let variables = json!([{"name": "MINIO_USE_SSL", "value": "true"}, {"name": "MILVUS_CONF_MINIO_SSL_TLSCACERT"}]);
+    let ca =
+        json!({"name": "ca", "configMap": {"name": "s3-ca", "items": [{"key": "service-ca.crt", "path": "ca.crt"}]}});
+    let pod = json!({
+        "containers": [{"volumeMounts": [system], "env": variables}],
+        "initContainers": [{"volumeMounts": [{"name": "ca", "mountPath": "/in"}, {"name": "trust", "mountPath": "/out"}]}],
+        "volumes": [ca, {"name": "trust", "emptyDir": {}}],
+    });
+    let labels = json!({"app.kubernetes.io/name": "milvus", "app.kubernetes.io/instance": "r"});
+    let milvus =
+        json!({"kind": "Deployment", "metadata": {"name": "r", "labels": labels}, "spec": {"template": {"spec": pod}}});
+    let map = json!({"kind": "ConfigMap", "metadata": {"name": "s3-ca"}});
+    let release = crate::kubernetes::discover(&Namespace(vec![milvus, map]), "r", &Default::default()).unwrap();
+
+    let config = write_files(&plan(&release, &Choices::default()).unwrap().milvus, &Keys::default()).config;
+    assert!(config.contains("ca-file: /in/ca.crt"), "{config}");
+    let agent = agent_pod(&release, &Choices::default());
+    assert!(agent["volumes"].as_array().unwrap().contains(&ca), "{agent}");
+    assert_eq!(agent["containers"][0]["volumeMounts"][0]["mountPath"], "/in");
+    assert!(agent["affinity"].is_null());
+}
+
+#[test]
 fn the_agent_gets_the_identity_of_milvus_and_no_copy_of_its_secret() {
     let mut release = release("minio: {useIAM: true}", claim());
     let reference = json!({"name": "AWS_SECRET_ACCESS_KEY", "valueFrom": {"secretKeyRef": {"name": "s", "key": "k"}}});

@@ -132,6 +132,10 @@ fn read_layers(objects: &impl Objects, workload: &Workload) -> Result<Layers> {
             layers.add_file(name, &format!("{name} of {}", workload.name), text)?;
         }
     }
+    if let Some((path, _)) = workload.find_added_ca() {
+        // It has the same effect as this variable, which takes precedence if Milvus has it.
+        layers.add_variable("SSL_CERT_FILE", &path);
+    }
     for (name, value) in workload.variables(objects, &workload.name)? {
         layers.add_variable(&name, &value);
     }

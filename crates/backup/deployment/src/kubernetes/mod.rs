@@ -1,6 +1,7 @@
 //! A Milvus in Kubernetes, from its Helm chart or its operator.
 
 mod bitnami;
+mod certificates;
 mod discover;
 mod installation;
 mod job;

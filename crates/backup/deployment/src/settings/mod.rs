@@ -10,6 +10,7 @@ mod storage;
 mod table;
 #[cfg(test)]
 mod tests;
+mod visible;
 mod yaml;
 
 use std::collections::BTreeMap;
@@ -21,6 +22,7 @@ pub use overrides::Overrides;
 pub use queue::{Kafka, Pulsar, PulsarLogin, Queue};
 pub use running::RunningSettings;
 pub use storage::{Bucket, BucketAccess, Storage};
+pub use visible::VisibleSettings;
 
 use crate::{Error, ErrorKind, Result};
 

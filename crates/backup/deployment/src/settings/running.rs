@@ -49,10 +49,10 @@ impl RunningSettings {
         let mut settings = EffectiveSettings::default();
         for name in FOLLOWED {
             let Some(text) = reported.get(&normalize(name)) else { continue };
-            match text.strip_suffix(']').and_then(|text| text.rsplit_once('[')) {
-                Some((value, _)) if !value.starts_with("***") => settings.set(name, value),
-                _ if LOCATIONS.contains(&name) => return None,
-                _ => {}
+            match read_value(text) {
+                Some(value) => settings.set(name, value),
+                None if LOCATIONS.contains(&name) => return None,
+                None => {}
             }
         }
 
@@ -80,6 +80,12 @@ impl RunningSettings {
         self.0.iter().for_each(|(name, value)| layers.add_value(name.clone(), value.clone()));
         layers.resolve(mode).ok()
     }
+}
+
+/// A value of the report without its source; `None` if it is hidden.
+pub(super) fn read_value(text: &str) -> Option<&str> {
+    let (value, _) = text.strip_suffix(']')?.rsplit_once('[')?;
+    (!value.starts_with("***")).then_some(value)
 }
 
 #[cfg(test)]

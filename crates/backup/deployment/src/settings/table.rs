@@ -43,7 +43,7 @@ pub(super) const FOLLOWED: [&str; 63] = [
     // `AZURE_STORAGE_CONNECTION_STRING`. Default: `minioadmin`.
     "minio.accessKeyID",
     "minio.secretAccessKey",
-    // Trusts these CA certificates. Default: Milvus's `SSL_CERT_FILE`.
+    // Trusts these CA certificates. Default: Milvus's `SSL_CERT_FILE`, or the operator's `caConfigMapRef`.
     "minio.ssl.tlsCACert",
     // Uses S3 for `aws`, `aliyun`, `huawei` and `tencent`, and for `gcp` with access keys. Uses the provider's own
     // protocol for `azure` and `gcpnative`, and for `gcp` with a cloud identity. Default: `aws`.
