@@ -2,15 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use eyrie_test_support::assert_says;
 use eyrie_tests::minio::{CREDENTIAL, KMS_KEY, Minio};
 use eyrie_tests::place::{Place, wait_until};
-use eyrie_tests::ports;
 use eyrie_tests::small_milvus::{SmallMilvus, log_name};
+use eyrie_tests::store::bounded;
+use eyrie_tests::{ports, retention_relay};
 use regex::Regex;
+use serde_json::{Value, json};
 
 use crate::backup::holds::{SHORT_RETENTION, snapshot_with};
 use crate::backup::replicas::{Agent, agent_settings, restore, status};
@@ -186,6 +189,60 @@ fn an_agent_extends_locks_while_its_source_is_down() -> Result<()> {
         wait_until(Duration::from_secs(90), || minio.request("GET", "near/locks/extended.json", &[]).is_ok());
     ensure!(is_extended, "{}", fs::read_to_string(milvus.path("agent.log"))?);
     lock_ends(&minio).map(drop)
+}
+
+#[test]
+fn a_server_that_ignores_locks_is_never_called_locked() -> Result<()> {
+    let (milvus, minio) = start()?;
+    let server = minio.endpoint().replace("http://", "");
+    let relay = retention_relay::start_without_locks(server.parse()?)?.to_string();
+    let (port, agent) = agent_settings()?;
+    let configure_at = |addresses: [&str; 2]| {
+        let locked = |name| bucket(&milvus, &minio, name, "root", ", object-lock: {mode: compliance, days: 3}");
+        let [near, far] = [0, 1].map(|at| locked(["near", "far"][at]).replace(&server, addresses[at]));
+        configure(&milvus, &near, &format!("replicas: [{{name: far, archive: {far}}}]\n{agent}"))
+    };
+    let read = |command: &str| -> Result<Value> {
+        Ok(serde_json::from_str(&milvus.backup(&format!("{command} --output json"))?.stdout)?)
+    };
+    for name in ["near", "far"] {
+        minio.request("PUT", name, &["-H", "x-amz-bucket-object-lock-enabled: true"])?;
+    }
+    configure_at([&server, &server])?;
+    snapshot_with(&milvus, 1)?;
+    milvus.backup_ok("copy")?;
+    milvus.backup_ok("expire")?;
+    assert_eq!((&read("status")?["ok"], &read("show")?["object_lock"]["is_locked"]), (&json!(true), &json!(true)));
+
+    for (addresses, copy) in [([&*server, &relay], "replica"), ([&relay, &server], "archive")] {
+        configure_at(addresses)?;
+        let shown = read("status")?;
+        let finding = &shown["findings"][0];
+        let found = json!([shown["ok"], finding["code"], finding["subject"]["kind"]]);
+        assert_eq!(found, json!([false, "not_locked", copy]), "{shown}");
+    }
+    let text = milvus.backup_ok("show")?;
+    ensure!(text.contains("NOT locked") && !text.contains("No lock ends"), "{text}");
+    assert_eq!(read("show")?["object_lock"]["locked_until_ms"], Value::Null);
+    let expired = milvus.backup("expire")?;
+    ensure!(expired.code != 0 && expired.text.contains("ignores Object Lock"), "{expired:?}");
+
+    let refusal = run_checks_of_init(&milvus)?;
+    ensure!(refusal["Failed"]["what"].to_string().contains("ignores Object Lock"), "{refusal}");
+
+    let _agent = Agent::start(&milvus)?;
+    let has_alarm = || status(port)["alarms"].to_string().contains("not_locked");
+    ensure!(wait_until(Duration::from_secs(90), has_alarm), "{}", status(port));
+    Ok(())
+}
+
+/// The response of the checks that `init` runs where the agent is to run.
+fn run_checks_of_init(milvus: &SmallMilvus) -> Result<Value> {
+    let request = json!({"config": fs::read_to_string(milvus.path("eyrie.yaml"))?, "folder": "/none", "secrets": {}});
+    fs::write(milvus.path("request"), request.to_string())?;
+    let mut command = milvus.eyrie.command(&["init", "--inside=check"])?;
+    command.stdin(fs::File::open(milvus.path("request"))?).stdout(Stdio::piped());
+    Ok(serde_json::from_slice(&bounded(&mut command, Duration::from_secs(90))?.stdout)?)
 }
 
 /// The day on which the lock of each lasting file in the bucket `near` ends.

@@ -1,4 +1,5 @@
-//! Gives an emulator of Google's store a retention policy: an object can be neither replaced nor deleted.
+//! Changes how an object store treats retention: gives an emulator of Google's store a retention policy, or takes Object
+//! Lock from an S3 server.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -10,44 +11,62 @@ use anyhow::{Context, Result};
 const REFUSAL: &str = r#"{"error": {"code": 403, "message": "The object is subject to the retention policy",
     "errors": [{"domain": "global", "reason": "retentionPolicyNotMet", "message": "retained"}]}}"#;
 
-/// Relays requests to `server` until the process ends, and returns its own address. It reports the lock of an object
-/// before a failed condition, which is the harder order for a client.
+const NOT_IMPLEMENTED: &str = "<Error><Code>NotImplemented</Code><Message>Unimplemented action</Message></Error>";
+
+/// The status and the body with which a request is refused.
+type Refusal = (&'static str, &'static str);
+
+/// Relays requests to `server` until the process ends, and returns its own address. An object can be neither replaced nor
+/// deleted. It reports the lock of an object before a failed condition, which is the harder order for a client.
 pub fn start(server: SocketAddr) -> Result<SocketAddr> {
+    let names = Mutex::new(BTreeSet::new());
+    start_refusing(server, move |request| {
+        let mut words = request.split([' ', '?', '&']);
+        let is_refused = match words.next() {
+            Some("DELETE") => true,
+            Some("POST") => {
+                let name = words.find_map(|word| word.strip_prefix("name="));
+                name.is_some_and(|name| !names.lock().unwrap_or_else(PoisonError::into_inner).insert(name.to_owned()))
+            }
+            _ => false,
+        };
+        is_refused.then_some(("403 Forbidden", REFUSAL))
+    })
+}
+
+/// Like `start`, but for an S3 server that accepts the lock of a write, and has no request about locks, as Garage.
+pub fn start_without_locks(server: SocketAddr) -> Result<SocketAddr> {
+    start_refusing(server, |request| request.contains("?retention").then_some(("501 Not Implemented", NOT_IMPLEMENTED)))
+}
+
+/// `refuse` gets the first line of each request.
+fn start_refusing(
+    server: SocketAddr,
+    refuse: impl Fn(&str) -> Option<Refusal> + Send + Sync + 'static,
+) -> Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?;
-    let names = Arc::<Mutex<BTreeSet<String>>>::default();
+    let refuse = Arc::new(refuse);
     std::thread::spawn(move || {
         for client in listener.incoming().flatten() {
-            let names = names.clone();
-            std::thread::spawn(move || relay(&client, server, &names));
+            let refuse = refuse.clone();
+            std::thread::spawn(move || relay(&client, server, &*refuse));
         }
     });
     Ok(address)
 }
 
 /// Serves one request, and closes the connection.
-fn relay(mut client: &TcpStream, server: SocketAddr, names: &Mutex<BTreeSet<String>>) -> Result<()> {
+fn relay(mut client: &TcpStream, server: SocketAddr, refuse: &dyn Fn(&str) -> Option<Refusal>) -> Result<()> {
     let mut reader = BufReader::new(client);
     let head: Vec<String> = reader.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
     let len = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
     let mut body = vec![0; len.unwrap_or(0)];
     reader.read_exact(&mut body)?;
 
-    let mut words = head.first().context("no request")?.split([' ', '?', '&']);
-    let is_refused = match words.next() {
-        Some("DELETE") => true,
-        Some("POST") => {
-            let name = words.find_map(|word| word.strip_prefix("name="));
-            name.is_some_and(|name| !names.lock().unwrap_or_else(PoisonError::into_inner).insert(name.to_owned()))
-        }
-        _ => false,
-    };
-    if is_refused {
-        let len = REFUSAL.len();
-        return Ok(write!(
-            client,
-            "HTTP/1.1 403 Forbidden\r\nconnection: close\r\ncontent-length: {len}\r\n\r\n{REFUSAL}"
-        )?);
+    if let Some((status, text)) = refuse(head.first().context("no request")?) {
+        let len = text.len();
+        return Ok(write!(client, "HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {len}\r\n\r\n{text}")?);
     }
 
     let mut upstream = TcpStream::connect(server)?;

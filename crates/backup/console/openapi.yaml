@@ -271,7 +271,7 @@ components:
         level: {enum: [ok, warning, critical]}
         state:
           enum: [protected, unflushed, unverified, logical_incomplete, replica_job_failed, replica_damaged, replica_behind,
-            rows_behind, flush_failed, queue_not_archived, metadata_only, history_damaged,
+            rows_behind, flush_failed, queue_not_archived, metadata_only, not_locked, history_damaged,
             source_lost_data, job_failed, jobs_late, cluster_critical, drill_failed, behind, never_backed_up,
             milvus_moved, rows_stored_wrongly, collection_unnamed, source_emptied,
             restore_incomplete, restore_unverified, writes_lost, queue_gap, key_unknown,
@@ -282,7 +282,7 @@ components:
     Status:
       type: object
       description: What `eyrie status --output json` prints
-      required: [ok, headline, answers, findings, warnings, lines, rows_rpo_ms, metadata_rpo_ms, reach, restore_time_ms, tested_at_ms, archive, replicas, agent, notified]
+      required: [ok, headline, answers, findings, warnings, lines, rows_rpo_ms, metadata_rpo_ms, reach, restore_time_ms, tested_at_ms, milvus_releases, release_tested, archive, replicas, agent, notified]
       properties:
         ok: {type: boolean, description: Whether all three answers are yes}
         headline: {type: string}
@@ -295,6 +295,8 @@ components:
         reach: {oneOf: [{$ref: "#/components/schemas/Reach"}, {type: "null"}]}
         restore_time_ms: {type: [integer, "null"], description: An estimate}
         tested_at_ms: {type: [integer, "null"]}
+        milvus_releases: {type: array, items: {type: string}, description: The releases that Milvus runs}
+        release_tested: {type: [boolean, "null"], description: Whether the last drill has restored a point of these releases}
         archive: {type: string}
         replicas: {type: array, items: {$ref: "#/components/schemas/ReplicaCopy"}}
         agent: {enum: [running, stopped, unknown]}

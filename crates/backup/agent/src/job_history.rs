@@ -1,6 +1,6 @@
 //! Job history that survives restarts: when each job is due next, and the result of its last run.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use eyrie_archive::config::AgentSection;
@@ -92,6 +92,12 @@ struct Written {
     /// Set while `verify-data` has slices left.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pass: Option<UnfinishedPass>,
+    /// The last releases of Milvus that have caused a drill.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    drilled_releases: BTreeSet<String>,
+    /// Whether that drill is still to run.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    owes_drill: bool,
 }
 
 /// A run of `verify-data` that has begun.
@@ -172,6 +178,7 @@ impl JobHistory {
             let last = self.written.ran_at_ms.get(job.name()).copied().unwrap_or_default();
             let scheduled = match self.written.pass.filter(|_| job == Job::VerifyData) {
                 Some(pass) => signed(pass.due_ms),
+                None if job == Job::Drill && self.written.owes_drill => signed(last),
                 None => job.when(section).due(signed(last), now.0, section.time_zone)?,
             };
             let retry = self.failed.get(&job).map_or(0, |(times, at)| at.saturating_add(pause(*times)));
@@ -184,9 +191,21 @@ impl JobHistory {
     /// Records a completed run that started at `began`; the job is next due at its first scheduled time after that.
     pub(crate) fn ended(&mut self, job: Job, began: UnixMillis, state: JobState) {
         self.failed.remove(&job);
+        self.written.owes_drill &= job != Job::Drill;
         let pass = self.written.pass.take_if(|_| job == Job::VerifyData);
         self.written.ran_at_ms.insert(job.name().into(), pass.map_or(began.unsigned(), |pass| pass.began_ms));
         self.remember(job, state);
+    }
+
+    /// Makes a drill due whatever its schedule, but only once for the same releases. Returns whether it has done so.
+    pub(crate) fn drill_once_for(&mut self, releases: &BTreeSet<String>) -> bool {
+        if releases.is_empty() || *releases == self.written.drilled_releases {
+            return false;
+        }
+        self.written.drilled_releases.clone_from(releases);
+        self.written.owes_drill = true;
+        self.write();
+        true
     }
 
     /// Whether `verify-data` has slices left.
@@ -275,6 +294,26 @@ mod tests {
             bucket: when(),
             ..AgentSection::default()
         }
+    }
+
+    #[test]
+    fn a_new_release_gets_one_drill_also_across_failures_and_restarts() {
+        let folder = tempfile::tempdir().unwrap();
+        let open = || JobHistory::open(folder.path().join("diary.json"), BEGIN);
+        let (section, releases) = (only("never"), BTreeSet::from(["3.0.8".to_owned()]));
+        let mut history = open();
+        assert!(history.drill_once_for(&releases));
+        history.failed(Job::Drill, BEGIN, JobState::default());
+        assert_eq!(history.due(&section, BEGIN), None);
+        assert_eq!(history.due(&section, UnixMillis::from_unsigned(BEGIN.unsigned() + HOUR)), Some(Job::Drill));
+
+        let mut history = open();
+        assert_eq!(history.due(&section, BEGIN), Some(Job::Drill));
+        history.ended(Job::Drill, BEGIN, JobState::default());
+
+        let mut history = open();
+        assert!(!history.drill_once_for(&releases));
+        assert_eq!(history.due(&section, BEGIN), None);
     }
 
     #[test]

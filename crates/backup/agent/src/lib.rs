@@ -46,6 +46,7 @@ mod milvus_watch;
 mod monitor;
 mod notify;
 pub mod recovery;
+mod release_watch;
 mod replicas;
 mod run;
 mod status;

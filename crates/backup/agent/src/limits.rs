@@ -24,8 +24,14 @@ pub(crate) const JOB_RETRY_FIRST: Duration = Duration::from_secs(60);
 pub(crate) const JOB_RETRY_MAX: Duration = Duration::from_secs(3600);
 /// Interval at which a standby agent checks whether the archive has an active writer.
 pub(crate) const STANDBY_EVERY: Duration = Duration::from_secs(10);
-/// Interval at which the agent checks whether locks must be extended. That costs two requests.
+/// Interval at which the agent checks whether locks work, and must be extended. That costs three requests.
 pub(crate) const LOCKS_CHECKED_EVERY: Duration = Duration::from_secs(3600);
+/// The same while a copy is not known to be locked, so that the alarm ends soon after a repair.
+pub(crate) const LOCKS_RETESTED_EVERY: Duration = Duration::from_secs(300);
+/// Pause between two readings of Milvus's release. Each is one small request to the store.
+pub(crate) const RELEASE_WATCH_PAUSE: Duration = Duration::from_secs(10);
+/// The drill after an upgrade waits this long for a Milvus whose API fails. The cause may be the agent's certificate.
+pub(crate) const RELEASE_API_WAIT_MAX: Duration = Duration::from_secs(600);
 
 /// A source that is written without a pause never confirms that it has nothing newer. After this time, a starting agent
 /// has to catch up only with what it has received.

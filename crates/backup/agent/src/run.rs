@@ -36,7 +36,7 @@ use crate::monitor::{Monitor, SourceCheck};
 use crate::notify::{Notifications, Severity};
 use crate::status::Status;
 use crate::supervisor::Supervisor;
-use crate::{alarm_watch, backlog, grant_keeper, lock_keeper, milvus_watch, replicas};
+use crate::{alarm_watch, backlog, grant_keeper, lock_keeper, milvus_watch, release_watch, replicas};
 
 /// Time for pending notifications when the agent ends.
 const LAST_NOTICES_LIMIT: Duration = Duration::from_secs(5);
@@ -152,7 +152,8 @@ impl Agent {
             never = alarm_watch::watch(&config, &config_word, &notified, &agent, &notices, &reporter) => match never {},
             never = milvus_watch::watch(&config, &agent.status, &reporter) => match never {},
             never = backlog::keep_note(&config, &agent.status) => match never {},
-            never = lock_keeper::keep_locks(&config, &reporter) => match never {},
+            never = lock_keeper::keep_locks(&config, &agent.status, &reporter) => match never {},
+            never = release_watch::watch(&config, &agent.monitor, &reporter) => match never {},
             never = grant_keeper::keep_grants(&config, &agent.monitor, &notices, &reporter) => match never {},
         };
         drop(notices);

@@ -16,6 +16,7 @@ use eyrie_milvus_logical::scheduled::ScheduledRun;
 use futures::FutureExt;
 
 use crate::alarms::Phase;
+use crate::assessment::name_releases;
 use crate::error::AgentError;
 use crate::flushes::Flushes;
 use crate::job_history::{JobHistory, JobResult, JobState};
@@ -199,6 +200,10 @@ impl Supervisor {
         }
 
         let state = self.agent.status.now();
+        if history.drill_once_for(&state.untested_releases) {
+            let milvus = name_releases(&state.untested_releases);
+            self.reporter.info(format!("no restore was tested with {milvus} yet, so a drill runs now"));
+        }
         let mut schedule = history.schedule(&self.config.agent, now);
         if !state.is_following() {
             // they would hold up the jobs that need only the archive

@@ -39,7 +39,8 @@ impl Show {
         let at = self.revision.map_or(PointInTime::Latest, |revision| PointInTime::Revision(Revision(revision)));
         let point = archive.choose_metadata(&reading.catalog, at, None).await.or_fail(Output::Text)?;
         let space = point.hold().await.keys().await.or_fail(Output::Text)?;
-        let locks = LockState::read(&archive, config.archive.object_lock).await.or_fail(Output::Text)?;
+        let locks =
+            LockState::read(&archive, &reading.catalog, config.archive.object_lock).await.or_fail(Output::Text)?;
         let described = space.describe();
         let line = reading.catalog.timeline(point.timeline).unwrap_or_else(|| reading.catalog.current());
         let installed = Installed::of(&space, line);

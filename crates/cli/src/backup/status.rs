@@ -1,6 +1,8 @@
 //! `status`: are we safe?
 
-use eyrie_agent::assessment::{Examination, SharedPlace, Situation, Summary, find_silent_milvus, warn_of_obstacles};
+use eyrie_agent::assessment::{
+    Examination, MilvusReleases, SharedPlace, Situation, Summary, find_silent_milvus, warn_of_obstacles,
+};
 use eyrie_catalog::UnixMillis;
 use eyrie_catalog::assessment::{Finding, Judge, StoreFault, assess};
 use eyrie_milvus_formats::Roots;
@@ -29,6 +31,7 @@ impl Status {
         let now = UnixMillis::now();
 
         examination.add_store(&config, &archive).await;
+        examination.add_lock(&config, &archive).await;
         examination.add_replicas(&config).await;
         if config.source.endpoints.is_empty() {
             examination.evidence.findings.push(Finding::Store(StoreFault::NotConfigured));
@@ -50,6 +53,10 @@ impl Status {
             .flat_map(|catalog| &catalog.current().source.milvus_roots)
             .map(Roots::new)
             .collect::<Vec<_>>();
+        let releases = match catalog.filter(|_| is_store_read) {
+            Some(catalog) => MilvusReleases::read(&config, catalog).await,
+            None => MilvusReleases::default(),
+        };
         let summary = Summary::of(&Situation {
             now,
             config: &config,
@@ -61,6 +68,7 @@ impl Status {
             agent_warnings: examination.agent_warnings.clone(),
             obstacles: warn_of_obstacles(&config, &roots).await,
             shared_place: SharedPlace::of_all_copies(&config),
+            releases,
             advisor: self.settings.advisor(catalog),
         });
         self.output.print(&json!(summary), &summary.to_string());

@@ -13,7 +13,9 @@ pub(crate) const OWN_PREFIX: &str = ".eyrie-";
 /// Prefix of temporary files. Objects in folders can't have such names.
 pub(crate) const TEMPORARY_PREFIX: &str = ".eyrie-tmp-";
 /// Internal objects and folders in a bucket. Listings omit them.
-const OWN_PARTS: [&str; 2] = [".eyrie-conditional-writes", ".eyrie-claims"];
+const OWN_PARTS: [&str; 3] = [".eyrie-conditional-writes", ".eyrie-claims", LOCK_PROBE];
+/// The object for testing Object Lock.
+pub(crate) const LOCK_PROBE: &str = ".eyrie-object-lock";
 
 /// An object name as the store has it: 1 to 1024 bytes of UTF-8, not normalized.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -9,6 +9,7 @@ use std::time::SystemTime;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use eyrie_basics::UnixMillis;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 
@@ -176,6 +177,10 @@ pub(crate) trait ObjectStore: Send + Sync + 'static {
     /// Locks an existing object for at least the days of `lock` from now.
     async fn extend_lock(&self, _key: &Key, _lock: ObjectLock) -> Result<(), StoreError> {
         Err(StoreError::config("Object Lock is supported only for S3"))
+    }
+    /// The end of an object's lock. `None` if it has none, or does not exist.
+    async fn read_lock_end(&self, _key: &Key) -> Result<Option<UnixMillis>, StoreError> {
+        Err(StoreError::config("Object Lock can be read only in the present state of an S3 bucket"))
     }
     /// Copies an object within the store. Returns `false` if the store can't copy from this source.
     async fn copy(&self, _from: CopySource<'_>, _key: &Key) -> Result<bool, StoreError> {

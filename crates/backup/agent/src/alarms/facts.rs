@@ -2,7 +2,7 @@
 
 use eyrie_archive::wording::duration;
 use eyrie_capture::flush::Trouble;
-use eyrie_catalog::assessment::{DamagedFiles, Evidence, Finding, Limits, StoreFault};
+use eyrie_catalog::assessment::{DamagedFiles, Evidence, Finding, Limits, LockFault, StoreFault};
 use eyrie_catalog::catalog::Past;
 use eyrie_catalog::record::Drilled;
 use eyrie_catalog::{Catalog, Cause, MissingData, Protection, Reading, RevisionPoint, RevisionRange, UnixMillis};
@@ -65,6 +65,8 @@ pub(crate) struct Facts {
     pub replicas: Vec<ReplicaFacts>,
     /// How Milvus has moved away from what the agent follows.
     pub milvus_move: Option<String>,
+    /// The copies whose `object-lock` is not known to have an effect.
+    pub lock_faults: Vec<LockFault>,
     /// Why `milvus.max-unflushed` does not hold.
     pub flush_trouble: Option<Trouble>,
 }
@@ -158,6 +160,7 @@ impl Facts {
         findings.extend(self.archive.iter().flat_map(|archive| archive.evidence.findings.clone()));
         findings.extend(self.damage.iter().cloned().map(Finding::FilesDamaged));
         findings.extend(self.milvus_move.clone().map(Finding::MilvusMoved));
+        findings.extend(self.lock_faults.iter().cloned().map(Finding::NotLocked));
         findings.extend(self.find_silence().map(|silence| Finding::Store(StoreFault::Unreadable(silence))));
 
         let of_cluster = self.source.iter().flat_map(|report| &report.findings);

@@ -152,6 +152,8 @@ pub enum AlarmKind {
     SourceLostData,
     /// Damaged files, or a failed drill, affect only earlier points in time.
     HistoryDamaged,
+    /// Object Lock is configured for a copy, but its files are not known to be locked.
+    NotLocked,
     /// Milvus's rows are not archived.
     MetadataOnly,
     /// The row log does not have the newest writes.
@@ -221,6 +223,7 @@ impl AlarmKind {
             }
             Self::RestoreUnverified => ("restore-unverified", Warning, "The check of the restore has ended."),
             Self::QueueNotArchived => ("queue-not-archived", Warning, "The message queue is archived again."),
+            Self::NotLocked => ("not-locked", Warning, "The files are locked, or `object-lock` is no longer set."),
             Self::FlushFailed => ("flush-failed", Warning, "No flush is failing any more."),
             Self::RowsBehind => ("rows-behind", Warning, "No rows are overdue for a flush any more."),
             Self::ReplicaBehind => ("replica-behind", Warning, "The replica is up to date again."),

@@ -10,7 +10,8 @@ use super::facts::{Phase, SILENCE_MAX_MS};
 use super::health::AlarmContext;
 use super::{Alarm, AlarmKind};
 use crate::assessment::{
-    MOVED_ADVICE, UNNAMED_ADVICE, advise_on_drill, advise_on_rows, describe, propose_recovery, write_drill_flags,
+    MOVED_ADVICE, UNNAMED_ADVICE, advise_on_drill, advise_on_lock, advise_on_rows, describe, propose_recovery,
+    write_drill_flags,
 };
 
 /// After a restore, the backup reads every object once before a point in time is complete.
@@ -63,6 +64,10 @@ impl AlarmContext<'_> {
             Finding::Replica { name, fault } => {
                 let replica = self.facts.replicas.iter().find(|replica| replica.name == *name)?;
                 self.facts.keeps_replicas().then(|| replica.raise(fault, self.facts))
+            }
+            Finding::NotLocked(fault) => {
+                let subject = fault.replica.clone().unwrap_or_default().into();
+                Some(Alarm { subject, ..plain(AlarmKind::NotLocked, advise_on_lock(fault)) })
             }
             Finding::Store(StoreFault::Unreadable(silence)) => Some(self.source_unreachable(silence)),
             Finding::Store(StoreFault::Unhealthy(problem)) => {

@@ -7,7 +7,7 @@ use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_catalog::assessment::{Evidence, Finding, StoreFault};
 use eyrie_catalog::{Catalog, Reading, UnixMillis};
 
-use super::{AgentState, ReplicaCopy, ShownWarning, agent_page, find_store_fault, replicas};
+use super::{AgentState, ReplicaCopy, ShownWarning, agent_page, find_store_fault, locks, replicas};
 use crate::Followed;
 
 /// What a command has read so far. Each further method adds evidence.
@@ -71,14 +71,23 @@ impl Examination {
         self.evidence.findings.extend(Followed::read(config).find_move(UnixMillis::now()).map(Finding::MilvusMoved));
     }
 
-    /// Reads the catalog of each configured replica, and looks up a sample of its files.
+    /// Reads whether the archive is locked, if that is configured.
+    #[boxed]
+    pub async fn add_lock(&mut self, config: &Config, archive: &Archive) {
+        let Some(catalog) = self.catalog() else { return };
+        let finding = locks::examine(config, archive, catalog, None).await;
+        self.evidence.findings.extend(finding);
+    }
+
+    /// Reads the catalog of each configured replica, and looks up a sample of its files and its lock.
     #[boxed]
     pub async fn add_replicas(&mut self, config: &Config) {
         let archived_until = self.evidence.protection.as_ref().and_then(|known| known.metadata_until_ms);
         let origin = self.catalog().map(|catalog| catalog.origin().clone());
         let examine = |section| replicas::examine(config, section, origin.as_ref(), archived_until);
-        for (copy, fault) in futures::future::join_all(config.replicas.iter().map(examine)).await {
+        for (copy, fault, unlocked) in futures::future::join_all(config.replicas.iter().map(examine)).await {
             self.evidence.findings.extend(fault.map(|fault| Finding::Replica { name: copy.name.clone(), fault }));
+            self.evidence.findings.extend(unlocked);
             self.replicas.push(copy);
         }
     }

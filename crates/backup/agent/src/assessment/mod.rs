@@ -6,8 +6,10 @@
 
 mod agent_page;
 mod examination;
+mod locks;
 mod obstacles;
 mod place;
+mod releases;
 mod replicas;
 mod store;
 mod summary;
@@ -18,8 +20,11 @@ use eyrie_catalog::UnixMillis;
 use eyrie_catalog::assessment::{Assessment, Evidence, Limits, assess};
 
 pub use self::examination::Examination;
+pub use self::locks::{advise_on_lock, describe_lock_fault, judge_lock};
 pub use self::obstacles::warn_of_obstacles;
 pub use self::place::{SharedPlace, is_same_server};
+pub use self::releases::MilvusReleases;
+pub(crate) use self::releases::{find_last_drill, name_releases};
 pub use self::store::find_silent_milvus;
 pub(crate) use self::store::find_store_fault;
 pub use self::summary::{AgentState, ReplicaCopy, ShownFinding, ShownWarning, Situation, Summary};

@@ -6,35 +6,44 @@ use eyrie_catalog::assessment::{Finding, ReplicaFault};
 use eyrie_catalog::{ArchiveId, Catalog, UnixMillis};
 use eyrie_object_storage::crypto::Identities;
 
-use super::{Examination, ReplicaCopy, describe};
+use super::{Examination, ReplicaCopy, describe, locks};
 use crate::limits::REPLICA_READ_LIMIT;
 
-/// `origin` is the archive's ID, and `archived_until` the time up to which the archive itself can be restored.
+/// `origin` is the archive's ID, and `archived_until` the time up to which the archive itself can be restored. The
+/// finding is about the replica's lock.
 pub(super) async fn examine(
     config: &Config,
     section: &ReplicaSection,
     origin: Option<&ArchiveId>,
     archived_until: Option<UnixMillis>,
-) -> (ReplicaCopy, Option<ReplicaFault>) {
+) -> (ReplicaCopy, Option<ReplicaFault>, Option<Finding>) {
     let address = eyrie_text::safe_text(&section.archive.url.to_string());
     let mut copy = ReplicaCopy { name: section.name.clone(), address, behind_ms: None, until_ms: None };
 
-    let read =
-        async { Examination::of_archive(&Archive::open(&config.of_replica(section), &Identities::default())?).await };
+    let mut unlocked = None;
+    let read = async {
+        let config = config.of_replica(section);
+        let replica = Archive::open(&config, &Identities::default())?;
+        let examination = Examination::of_archive(&replica).await?;
+        if let Some(catalog) = examination.catalog() {
+            unlocked = locks::examine(&config, &replica, catalog, Some(&section.name)).await;
+        }
+        Ok::<_, eyrie_archive::Error>(examination)
+    };
     let evidence = match tokio::time::timeout(REPLICA_READ_LIMIT, read).await {
         Ok(Ok(examination)) if examination.catalog().is_some_and(|catalog| !is_replica_of(catalog, origin)) => {
-            return (copy, Some(ReplicaFault::OtherArchive));
+            return (copy, Some(ReplicaFault::OtherArchive), None);
         }
         Ok(Ok(examination)) => examination.evidence,
-        Ok(Err(error)) if error.kind == ErrorKind::NoArchive => return (copy, Some(ReplicaFault::Behind(None))),
+        Ok(Err(error)) if error.kind == ErrorKind::NoArchive => return (copy, Some(ReplicaFault::Behind(None)), None),
         Ok(Err(error)) => {
             let fault = match Examination::classify(&error) {
                 Finding::ArchiveEmptied(cause) => ReplicaFault::Damaged(cause),
                 _ => ReplicaFault::Unreadable(error.what()),
             };
-            return (copy, Some(fault));
+            return (copy, Some(fault), None);
         }
-        Err(_) => return (copy, Some(ReplicaFault::Unreadable("it does not respond".into()))),
+        Err(_) => return (copy, Some(ReplicaFault::Unreadable("it does not respond".into())), None),
     };
 
     let copied_until = evidence.protection.and_then(|known| known.metadata_until_ms);
@@ -47,7 +56,7 @@ pub(super) async fn examine(
         None => None,
     };
     copy.until_ms = copied_until.filter(|_| fault.is_none());
-    (copy, fault)
+    (copy, fault, unlocked)
 }
 
 fn is_replica_of(catalog: &Catalog, origin: Option<&ArchiveId>) -> bool {

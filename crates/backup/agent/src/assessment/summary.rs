@@ -13,7 +13,7 @@ use eyrie_catalog::{Catalog, Completeness, Protection, UnixMillis};
 use eyrie_text::{byte_size, command, safe_text};
 use serde::Serialize;
 
-use super::{Advisor, SharedPlace, describe, quote};
+use super::{Advisor, MilvusReleases, SharedPlace, describe, find_last_drill, name_releases, quote};
 use crate::notify::describe_receiver;
 
 /// A drill's time stops being an estimate when the archive has grown by this factor, and by [`GROWTH_MIN_BYTES`].
@@ -52,6 +52,8 @@ pub struct Situation<'a> {
     pub obstacles: Vec<ShownWarning>,
     /// What all copies share with Milvus.
     pub shared_place: Option<SharedPlace>,
+    /// The releases that Milvus runs.
+    pub releases: MilvusReleases,
     /// Chooses the next steps.
     pub advisor: Advisor,
 }
@@ -104,6 +106,10 @@ pub struct Summary {
     pub restore_time_ms: Option<u64>,
     /// When a restore of the newest point in time was last tested.
     pub tested_at_ms: Option<UnixMillis>,
+    /// The releases that Milvus runs: one, except during an upgrade; none if that is not known.
+    pub milvus_releases: Vec<String>,
+    /// Whether the last drill has restored a point in time of these releases; `None` if that is not known.
+    pub release_tested: Option<bool>,
     /// The archive's address.
     pub archive: String,
     pub replicas: Vec<ReplicaCopy>,
@@ -228,6 +234,8 @@ impl Summary {
                 .filter(|(_, has_grown)| !has_grown)
                 .map(|(drill, _)| drill.what.rto_ms),
             tested_at_ms: situation.find_last_drill().map(|drill| drill.at_ms),
+            milvus_releases: situation.releases.names.iter().map(|name| safe_text(name)).collect(),
+            release_tested: situation.is_release_tested(),
             archive: safe_text(&config.archive.url.to_string()),
             replicas: situation.replicas.clone(),
             agent: situation.agent,
@@ -305,7 +313,29 @@ impl Situation<'_> {
         let place = self.catalog.and_then(|catalog| ShownWarning::of_shared_place(self.shared_place, catalog));
         let survivors = self.replicas.iter().filter(|_| self.catalog.is_none());
         let survivors = survivors.filter_map(ShownWarning::of_surviving_replica);
-        survivors.chain(self.agent_warnings.iter().chain(&self.obstacles).cloned()).chain(place).collect()
+        survivors
+            .chain(self.agent_warnings.iter().chain(&self.obstacles).cloned())
+            .chain(self.warn_of_release())
+            .chain(place)
+            .collect()
+    }
+
+    /// A failed drill is a finding, and a backup without any drill says so.
+    fn warn_of_release(&self) -> Option<ShownWarning> {
+        let drill = &self.find_last_drill().filter(|_| self.is_release_tested() == Some(false))?.what;
+        let sentence = format!(
+            "no restore was tested since the change from {} to {}",
+            name_releases(drill.milvus_releases().filter(|_| drill.ok)?),
+            name_releases(&self.releases.names)
+        );
+        Some(ShownWarning {
+            sentence,
+            next: format!("run {}, or wait for the agent's drill", quote(command!("drill"))),
+        })
+    }
+
+    fn is_release_tested(&self) -> Option<bool> {
+        self.releases.are_tested_by(find_last_drill(self.catalog?).map(|drill| &drill.what))
     }
 
     fn describe_loss(&self, summary: &Summary) -> String {
@@ -348,7 +378,7 @@ impl Situation<'_> {
     }
 
     fn find_last_drill(&self) -> Option<&Past<Drilled>> {
-        self.catalog?.drills().iter().rfind(|drill| drill.what.is_of_newest())
+        find_last_drill(self.catalog?)
     }
 
     /// The last drill that has estimated the time of a restore, and whether the archive has grown much since.
@@ -380,7 +410,14 @@ impl Situation<'_> {
     fn describe_last_drill(&self) -> String {
         match self.find_last_drill() {
             Some(drill) => {
-                let result = if drill.what.ok { "succeeded" } else { "FAILED" };
+                let running = name_releases(&self.releases.names);
+                let result = match self.is_release_tested() {
+                    _ if !drill.what.ok => "FAILED".to_owned(),
+                    Some(true) => format!("succeeded, with {running}"),
+                    Some(false) => format!("succeeded, but NOT with {running}"),
+                    None if self.releases.names.is_empty() => "succeeded".to_owned(),
+                    None => format!("succeeded, but perhaps not with {running}"),
+                };
                 format!("{} ({} ago), {result}", drill.at_ms.to_readable(), duration(self.now.since(drill.at_ms)))
             }
             None if self.agent == AgentState::Unknown => "not known".into(),

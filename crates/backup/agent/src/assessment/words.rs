@@ -66,6 +66,7 @@ pub fn describe(finding: &Finding) -> String {
         Finding::MilvusMoved(how) => format!("Milvus has moved, and its new data is NOT backed up: {how}"),
         Finding::MilvusSilent(why) => format!("Milvus does not respond ({why})"),
         Finding::Replica { name, fault } => describe_replica(name, fault),
+        Finding::NotLocked(fault) => super::describe_lock_fault(fault),
         Finding::Store(fault) => describe_store(fault),
         Finding::SourceLost { .. } => "most of the data in etcd is gone".into(),
         Finding::CollectionsUnnamed(ids) => format!(
@@ -124,6 +125,7 @@ impl Advisor {
                 quote(command!("recover"))
             ),
             Finding::Replica { name, fault } => advise_on_replica(name, fault, self.is_backup_running),
+            Finding::NotLocked(fault) => super::advise_on_lock(fault).into(),
             Finding::Store(fault) => advise_on_store(fault),
             Finding::BucketDamaged(_) => {
                 format!(

@@ -230,6 +230,7 @@ impl Drill<'_> {
             is_newest: request.is_of_newest || is_failure && (report.has_passed || names_newest),
             checks: made.filter(|check| !is_failure || report.failed_checks.contains(check)).collect(),
             archive_bytes: self.catalog.totals().bytes,
+            milvus_releases: report.milvus_releases.clone(),
         }
     }
 
@@ -279,6 +280,7 @@ impl Drill<'_> {
 
         (report.revision, report.at_ms, report.full) = (Some(plan.revision), Some(plan.at_ms), Some(prepared.full()));
         report.timeline = Some(plan.timeline);
+        report.milvus_releases = plan.milvus.iter().flat_map(|milvus| milvus.versions.clone()).collect();
         report.metadata_bytes = plan.read_bytes;
         report.warnings.clone_from(&plan.warnings);
         report.rows.clone_from(&plan.rows);

@@ -29,6 +29,9 @@ pub struct DrillReport {
     /// The timeline of the restored revision.
     #[serde(skip)]
     pub(super) timeline: Option<TimelineId>,
+    /// The releases of Milvus that the restored keys name.
+    #[serde(skip)]
+    pub(super) milvus_releases: BTreeSet<String>,
     #[serde(skip)]
     pub(super) failed_checks: BTreeSet<DrillCheck>,
     /// What the record says about subject and depth.

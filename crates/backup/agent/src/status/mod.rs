@@ -6,7 +6,7 @@ mod observed;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use eyrie_archive::config::{AgentSection, Config};
@@ -19,6 +19,7 @@ use serde::Serialize;
 
 use self::observed::Observed;
 use crate::alarms::{Phase, ReplicaFacts};
+use crate::assessment::MilvusReleases;
 use crate::clock::Now;
 use crate::job_history::{JobResult, JobState};
 use crate::jobs::Job;
@@ -70,6 +71,12 @@ pub struct State {
     /// The newest archived revisions, as far back as no Milvus appears in them.
     #[serde(skip)]
     pub without_milvus: Option<WithoutMilvus>,
+    /// The releases that Milvus runs.
+    #[serde(skip)]
+    pub milvus_releases: MilvusReleases,
+    /// The last releases that were found to need a drill, once it could run.
+    #[serde(skip)]
+    pub(crate) untested_releases: BTreeSet<String>,
     #[serde(skip)]
     phase: Phase,
     /// When the phase began. This and the following times are of the steady clock.
@@ -264,6 +271,15 @@ impl Status {
     /// Sets the number of files that retention could not delete.
     pub(crate) fn locked(&self, files: u64) {
         self.metrics.locked_files.set(i64::try_from(files).unwrap_or(i64::MAX));
+    }
+
+    pub(crate) fn set_releases(&self, releases: MilvusReleases) {
+        self.state().milvus_releases = releases;
+    }
+
+    /// Asks for one drill with these releases.
+    pub(crate) fn set_untested_releases(&self, names: BTreeSet<String>) {
+        self.state().untested_releases = names;
     }
 
     /// A copy of the current state.

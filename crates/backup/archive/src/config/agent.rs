@@ -34,7 +34,8 @@ pub struct AgentSection {
     #[serde(deserialize_with = "expire")]
     pub expire: When,
     /// Restore drill: restores the latest point in time into a temporary directory and starts a store there. Off by
-    /// default, because a drill needs disk space and, for an encrypted archive, the private key.
+    /// default, because a drill needs disk space and, for an encrypted archive, the private key. One drill also runs
+    /// without a schedule when Milvus has another release.
     #[serde(deserialize_with = "drill")]
     pub drill: When,
     /// Takes a logical backup and applies its retention, as set in the section `logical`. Off by default.

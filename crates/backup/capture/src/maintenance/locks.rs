@@ -1,7 +1,7 @@
 //! Extends the Object Lock of all files that the archive still has, before it ends.
 //!
 //! ```text
-//! locks/extended.json ─▶ list the files ─▶ lock those that `LockPass` selects ─▶ locks/extended.json
+//! test a lock ─▶ locks/extended.json ─▶ list the files ─▶ lock those that `LockPass` selects ─▶ locks/extended.json
 //! ```
 //! It needs no catalog and writes no record, so it works beside any writer, and also if the archive is damaged.
 
@@ -10,9 +10,9 @@ use eyrie_archive::wording::plural;
 use eyrie_archive::{Archive, Error, ErrorKind, Result, modified_at};
 use eyrie_catalog::limits::RECORD_BYTES_MAX;
 use eyrie_catalog::retention::LockPass;
-use eyrie_catalog::{UnixMillis, names};
+use eyrie_catalog::{Catalog, UnixMillis, names};
 use eyrie_object_storage as storage;
-use eyrie_object_storage::bucket::{Bucket, Entry, ObjectLock};
+use eyrie_object_storage::bucket::{Bucket, Entry, LockEvidence, ObjectLock};
 use eyrie_object_storage::progress::Reporter;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
@@ -57,6 +57,15 @@ pub async fn read_last_pass(archive: &Archive, lock: ObjectLock) -> Result<Optio
     Ok(serde_json::from_slice(&file).ok().filter(|last| begin_pass(bucket, lock).continues(last)))
 }
 
+/// Reads whether the newest files of an archive are locked. Writes nothing.
+///
+/// # Errors
+/// The bucket failed.
+#[boxed]
+pub async fn find_lock(archive: &Archive, catalog: &Catalog) -> Result<LockEvidence> {
+    Ok(archive.unguarded().bucket().find_lock(names::record(catalog.head().seq).as_str()).await?)
+}
+
 /// Runs [`extend`] if the archive has a lock, and the last pass is not recent.
 ///
 /// # Errors
@@ -74,10 +83,15 @@ pub async fn extend_if_due(archive: &Archive, lock: Option<ObjectLock>, reporter
 /// Extends the locks that are half over; the first time, and after a change of the settings, all of them.
 ///
 /// # Errors
-/// A file could not be locked. The next pass then tries the same files again.
+/// The store ignores locks, or a file could not be locked. The next pass then tries the same files again.
 #[boxed]
 pub async fn extend(archive: &Archive, lock: ObjectLock, reporter: &Reporter) -> Result<ExtendedLocks> {
     let bucket = archive.unguarded().bucket();
+    // A store that ignores locks may also take the request to extend one for a write of the file.
+    if bucket.test_lock().await.map_err(not_extended)? == LockEvidence::NotLocked {
+        return Err(Error::new(ErrorKind::Internal, format!("{bucket} ignores Object Lock, so NO file is locked"))
+            .advise("use another server, or remove the setting `object-lock` (docs/buckets.md)"));
+    }
     let last = read_last_pass(archive, lock).await?;
     let pass = begin_pass(bucket, lock);
 

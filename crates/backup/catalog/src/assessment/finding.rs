@@ -63,6 +63,8 @@ pub enum Finding {
         /// What is wrong.
         fault: ReplicaFault,
     },
+    /// Object Lock is configured for a copy, but its files are not known to be locked.
+    NotLocked(LockFault),
     /// The metadata store does not continue the archive, or may not.
     Store(StoreFault),
     /// Milvus's bucket is missing files, as this text says.
@@ -133,6 +135,15 @@ pub enum ReplicaFault {
     Damaged(String),
     /// The replica's address has an archive that is not a copy of this one.
     OtherArchive,
+}
+
+/// A copy without a known lock.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LockFault {
+    /// The replica's name in the configuration; `None` for the archive.
+    pub replica: Option<String>,
+    /// Why the locks cannot be read; `None` if the server reports that there are none.
+    pub unreadable: Option<String>,
 }
 
 /// What is wrong with the metadata store.
@@ -223,8 +234,9 @@ impl Finding {
             | Self::RowsBehind(_)
             | Self::MilvusMoved(_) => &[(Restore, No)],
             Self::KeyUnknown => &[(Restore, Unknown)],
-            Self::Replica { fault: ReplicaFault::Unreadable(_), .. } => &[(History, Unknown)],
-            Self::Replica { .. } => &[(History, No)],
+            Self::Replica { fault: ReplicaFault::Unreadable(_), .. }
+            | Self::NotLocked(LockFault { unreadable: Some(_), .. }) => &[(History, Unknown)],
+            Self::Replica { .. } | Self::NotLocked(_) => &[(History, No)],
             Self::SourceLost { has_no_point: true, .. } => &[(Restore, No), (Milvus, No)],
             Self::Store(StoreFault::NotConfigured | StoreFault::NotCompared | StoreFault::Unreadable(_))
             | Self::MilvusSilent(_)
@@ -270,6 +282,7 @@ impl Finding {
             | Self::RowLogBehind { .. }
             | Self::RowsBehind(_) => Subject::NewestPoint,
             Self::Replica { name, .. } => Subject::Replica { name: name.clone() },
+            Self::NotLocked(fault) => fault.replica.clone().map_or(Subject::Archive, |name| Subject::Replica { name }),
             Self::Store(_) => Subject::Store,
             Self::BucketDamaged(_) => Subject::Bucket,
             Self::WritesUnconfirmed(_) | Self::QueueGap { .. } => Subject::Queue,
@@ -287,9 +300,11 @@ impl Finding {
             Self::FilesDamaged(files) => files.depth,
             Self::FilesUnchecked(_) | Self::BucketDamaged(_) => EvidenceDepth::Verification,
             Self::DrillFailed(_) | Self::KeyUnknown => EvidenceDepth::Drill,
-            Self::MilvusMoved(_) | Self::MilvusSilent(_) | Self::Replica { .. } | Self::Store(_) => {
-                EvidenceDepth::Lookup
-            }
+            Self::MilvusMoved(_)
+            | Self::MilvusSilent(_)
+            | Self::Replica { .. }
+            | Self::NotLocked(_)
+            | Self::Store(_) => EvidenceDepth::Lookup,
             _ => EvidenceDepth::Catalog,
         }
     }

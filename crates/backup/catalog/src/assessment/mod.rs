@@ -14,7 +14,7 @@ mod finding;
 
 pub use self::answers::{Answer, Answers, Judge, Question};
 pub use self::evidence::Evidence;
-pub use self::finding::{DamagedFiles, EvidenceDepth, Finding, ReplicaFault, StoreFault, Subject};
+pub use self::finding::{DamagedFiles, EvidenceDepth, Finding, LockFault, ReplicaFault, StoreFault, Subject};
 use crate::default_restore::{DefaultRestore, Refusal};
 use crate::ids::UnixMillis;
 use crate::limits::QUEUE_GAP_OPEN_MS;

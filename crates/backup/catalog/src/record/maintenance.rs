@@ -117,6 +117,9 @@ pub struct DrillScope {
     pub checks: BTreeSet<DrillCheck>,
     /// The size of the objects in the archive at that time, in bytes.
     pub archive_bytes: u64,
+    /// The releases of Milvus that the restored keys name; empty if they name none, and in records of 0.4.0.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub milvus_releases: BTreeSet<String>,
 }
 
 /// A check that a drill makes only on request.
@@ -147,6 +150,11 @@ impl Drilled {
     /// Whether the drill has tested the newest point in time. Records of earlier releases are taken to have done so.
     pub fn is_of_newest(&self) -> bool {
         self.scope.as_ref().is_none_or(|scope| scope.is_newest)
+    }
+
+    /// See [`DrillScope::milvus_releases`]; `None` if the record has none.
+    pub fn milvus_releases(&self) -> Option<&BTreeSet<String>> {
+        self.scope.as_ref().map(|scope| &scope.milvus_releases).filter(|names| !names.is_empty())
     }
 
     /// See [`DrillScope::checks`].

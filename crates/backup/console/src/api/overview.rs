@@ -163,6 +163,7 @@ fn summarize(shared: &Shared, catalog: Option<&Catalog>, health: &Health, silenc
         agent_warnings: Vec::new(),
         obstacles: Vec::new(),
         shared_place: shared.shared_place,
+        releases: shared.monitor.status.now().milvus_releases,
         advisor: Advisor { has_source: true, is_backup_running: is_running, is_replica },
     })
 }

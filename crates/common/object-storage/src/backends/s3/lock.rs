@@ -1,10 +1,11 @@
-//! Extends the Object Lock retention of an existing object.
+//! Reads and extends the Object Lock retention of an existing object.
 
-use chrono::{DateTime, Utc};
+use chrono::DateTime;
 use eyrie_basics::UnixMillis;
 use reqwest::Method;
 
-use super::client::{Call, Client};
+use super::client::{Call, Client, Failure};
+use super::response::ErrorResponse;
 use crate::ErrorKind;
 use crate::backends::xml;
 use crate::key::Key;
@@ -28,15 +29,19 @@ pub(super) async fn extend_lock(client: &Client, key: &Key, lock: ObjectLock) ->
     };
     // stores refuse to shorten a lock
     let may_last_longer = matches!(fault.kind, ErrorKind::Locked | ErrorKind::Denied);
-    if may_last_longer && read_end(client, key).await.is_some_and(|end| end.timestamp() >= until.timestamp()) {
+    let is_later = |end: UnixMillis| end.0 / 1000 >= until.timestamp();
+    if may_last_longer && read_end(client, key).await.ok().flatten().is_some_and(is_later) {
         return Ok(());
     }
     Err(fault)
 }
 
-/// The end of the present lock; `None` if there is none, or it can't be read.
-async fn read_end(client: &Client, key: &Key) -> Option<DateTime<Utc>> {
-    let response = client.text(&Call::new(Method::GET, key.as_str(), &[("retention", "")])).await.ok()?;
+/// The end of the present lock; `None` if there is none.
+pub(super) async fn read_end(client: &Client, key: &Key) -> Result<Option<UnixMillis>, StoreError> {
+    let response = match client.text(&Call::new(Method::GET, key.as_str(), &[("retention", "")])).await {
+        Err(Failure::Refused(refusal)) if means_no_lock(&refusal) => return Ok(None),
+        response => response?,
+    };
 
     let mut end = None;
     let parsed = xml::read(&response, "Retention", |element| {
@@ -44,5 +49,19 @@ async fn read_end(client: &Client, key: &Key) -> Option<DateTime<Utc>> {
             end = DateTime::parse_from_rfc3339(&element.text).ok();
         }
     });
-    parsed.ok().and(end).map(|end| end.to_utc())
+    // a store that does not know the request may return the object
+    Ok(parsed.ok().and(end).map(|end| UnixMillis(end.timestamp_millis())))
+}
+
+/// Whether the object, the bucket or the store has no Object Lock.
+fn means_no_lock(refusal: &ErrorResponse) -> bool {
+    const CODES: [&str; 5] = [
+        "NoSuchObjectLockConfiguration",
+        "ObjectLockConfigurationNotFoundError",
+        "InvalidRequest",
+        "InvalidBucketState",
+        "NotImplemented",
+    ];
+    CODES.contains(&refusal.code.as_str())
+        || matches!(refusal.status, 404 | 405 | 501) && refusal.code != "NoSuchBucket"
 }

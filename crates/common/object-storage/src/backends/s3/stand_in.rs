@@ -38,10 +38,24 @@ pub(crate) enum Crc {
     Rejected,
 }
 
+/// How the server treats the lock of a write, and a request for it.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) enum Locks {
+    /// Ignores both: it returns the object.
+    #[default]
+    Unknown,
+    /// Ignores the lock, and returns 501 for the request, as Garage does.
+    NotImplemented,
+    Applied,
+    /// Applies the lock, but the client may not read it.
+    Denied,
+}
+
 /// Behavior of the server.
 #[derive(Default)]
 pub(crate) struct Quirks {
     pub(crate) conditions: Conditions,
+    pub(crate) locks: Locks,
     /// Rejects writes without a checksum, like a bucket with Object Lock.
     pub(crate) wants_checksum: bool,
     /// Set if the server calls itself MinIO.
@@ -72,6 +86,8 @@ struct Store {
     /// Objects by path, including the bucket.
     objects: BTreeMap<String, (Bytes, String)>,
     uploads: BTreeMap<String, BTreeMap<usize, Bytes>>,
+    /// The end of each object's lock.
+    lock_ends: BTreeMap<String, String>,
     requests: usize,
 }
 
@@ -161,7 +177,9 @@ impl Store {
             self.ways.busy -= 1;
             return error(503, "SlowDown", "Please reduce your request rate.");
         }
+        self.lock_ends.extend(header("x-amz-object-lock-retain-until-date").map(|end| (path.clone(), end)));
         match method.as_str() {
+            "GET" if query.contains_key("retention") => self.read_lock(&path),
             "GET" if !path.contains('/') => self.list(&path, &query),
             "GET" | "HEAD" => self.read(&path, header("range")),
             "PUT" => self.put(&path, &query, &header, body),
@@ -174,6 +192,18 @@ impl Store {
                 StatusCode::NO_CONTENT.into_response()
             }
             _ => error(405, "MethodNotAllowed", ""),
+        }
+    }
+
+    fn read_lock(&self, path: &str) -> Response {
+        match (self.ways.locks, self.lock_ends.get(path)) {
+            (Locks::Unknown, _) => self.read(path, None),
+            (Locks::NotImplemented, _) => error(501, "NotImplemented", "GetObjectRetention"),
+            (Locks::Denied, _) => error(403, "AccessDenied", "no right to perform s3:GetObjectRetention"),
+            (Locks::Applied, None) => error(404, "NoSuchObjectLockConfiguration", "The object has no lock."),
+            (Locks::Applied, Some(end)) => {
+                format!("<Retention><RetainUntilDate>{end}</RetainUntilDate></Retention>").into_response()
+            }
         }
     }
 

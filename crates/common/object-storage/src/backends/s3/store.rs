@@ -266,6 +266,10 @@ impl ObjectStore for S3 {
         super::lock::extend_lock(&self.client, key, lock).await
     }
 
+    async fn read_lock_end(&self, key: &Key) -> Result<Option<eyrie_basics::UnixMillis>, StoreError> {
+        super::lock::read_end(&self.client, key).await
+    }
+
     async fn copy(&self, from: CopySource<'_>, key: &Key) -> Result<bool, StoreError> {
         let StoreId::S3 { endpoint, bucket, access_key } = from.body.store() else { return Ok(false) };
         match &self.store {

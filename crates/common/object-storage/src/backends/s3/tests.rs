@@ -7,9 +7,10 @@ use futures::TryStreamExt;
 use md5::{Digest, Md5};
 
 use super::S3;
-use super::stand_in::{Conditions, Crc, Quirks, StandIn};
+use super::stand_in::{Conditions, Crc, Locks, Quirks, StandIn};
 use crate::bucket::{
-    Bucket, BucketConfig, BucketUrl, CopyCheck, Created, ListingBounds, RetryConfig, Secret, SecretSource,
+    Bucket, BucketConfig, BucketUrl, CopyCheck, Created, ListingBounds, LockEvidence, LockMode, ObjectLock,
+    RetryConfig, Secret, SecretSource,
 };
 use crate::key::Key;
 use crate::limits::{LISTED_RANGE_LEN, PART_BYTES};
@@ -35,6 +36,26 @@ async fn start(ways: Quirks) -> (StandIn, Bucket) {
     let server = StandIn::start(ways).await;
     let bucket = Bucket::open(&config(&server, "s3://birds")).unwrap();
     (server, bucket)
+}
+
+#[tokio::test]
+async fn a_lock_counts_only_if_the_store_reports_it() {
+    for locks in [Locks::Applied, Locks::NotImplemented, Locks::Unknown, Locks::Denied] {
+        let server = StandIn::start(Quirks { locks, ..Quirks::default() }).await;
+        let object_lock = Some(ObjectLock { mode: LockMode::Compliance, days: 3 });
+        let bucket = Bucket::open(&BucketConfig { object_lock, ..config(&server, "s3://birds") }).unwrap();
+        bucket.put("recent", "content").await.unwrap();
+
+        for evidence in [bucket.find_lock("recent").await.unwrap(), bucket.test_lock().await.unwrap()] {
+            match locks {
+                Locks::Applied => assert_eq!(evidence, LockEvidence::Locked),
+                Locks::NotImplemented | Locks::Unknown => assert_eq!(evidence, LockEvidence::NotLocked),
+                Locks::Denied => assert!(matches!(evidence, LockEvidence::Unreadable(_)), "{evidence:?}"),
+            }
+        }
+        let listed: Vec<_> = bucket.list("").map_ok(|entry| entry.key).try_collect().await.unwrap();
+        assert_eq!(listed, ["recent"]);
+    }
 }
 
 async fn write_large(bucket: &Bucket, key: &str) -> Result<Bytes, Error> {
