@@ -8,6 +8,7 @@ mod judge;
 mod layers;
 mod lengths;
 mod manual;
+mod milvus_changes;
 mod peers;
 mod shell;
 mod sources;
@@ -20,6 +21,7 @@ const USAGE: &str = "\
 cargo xtask verify [--no-tests]   all checks: format, clippy, dependency rules, licenses, lengths, links, docs, `cargo test`; changes nothing
 cargo xtask dependencies          only the dependency rules, between crates and within the server
 cargo xtask manual [--check]      check the links of all pages, and build the manual as a site; with --check, only check
+cargo xtask milvus-changes PATH   what a checkout of Milvus has that Eyrie has not classified
 cargo xtask peers                 fetch the foreign programs that tests and benchmark stand beside
 cargo xtask bench [--help]        Eyrie beside upstream etcd, ratios printed
 cargo xtask judge [--help]        etcd's own tests on Eyrie
@@ -34,6 +36,7 @@ fn main() -> ExitCode {
         "verify" => verify::main(rest),
         "dependencies" => dependencies::check().and_then(|()| layers::check()),
         "manual" => manual::main(rest),
+        "milvus-changes" => milvus_changes::main(rest),
         "peers" => eyrie_test_support::peers::fetch_for_tier(),
         "bench" => bench::main(rest),
         "judge" => judge::main(rest),
