@@ -12,6 +12,7 @@ use eyrie_api::unary::{self, Call, Unary};
 use eyrie_basics::Backoff;
 use eyrie_milvus_formats::ids::HybridTs;
 use eyrie_milvus_formats::logical::CollectionName;
+use eyrie_milvus_formats::release::patch_of_branch_build;
 use eyrie_object_storage::bucket::plain_cause;
 use eyrie_tls::{Tls as ClientTls, TlsFiles};
 use tonic::codegen::http::uri::PathAndQuery;
@@ -45,7 +46,9 @@ impl Version {
         let digits = text.trim().trim_start_matches('v');
         let mut parts = digits.split(['.', '-', '+']).map(str::parse);
         match (parts.next(), parts.next(), parts.next()) {
-            (Some(Ok(major)), Some(Ok(minor)), Some(Ok(patch))) => Version(major, minor, patch),
+            (Some(Ok(major)), Some(Ok(minor)), Some(Ok(patch))) => {
+                Version(major, minor, patch_of_branch_build(digits).unwrap_or(patch))
+            }
             (Some(Ok(major)), Some(Ok(minor)), _) => Version(major, minor, 0),
             _ => Version(u32::MAX, 0, 0),
         }
@@ -478,6 +481,7 @@ mod tests {
     #[test]
     fn versions_are_read_as_milvus_writes_them() {
         assert_eq!(Version::parse("v2.3.5-lite"), Version(2, 3, 5));
+        assert_eq!(Version::parse("3.0-20261110-63100f8f5b4"), Version(3, 0, 6));
         assert_eq!(Version::parse("2.6.11"), Version(2, 6, 11));
         assert_eq!(Version::parse("2.4-dev"), Version(2, 4, 0));
         assert!(Version::parse("master-2026").0 > 3, "a build from sources counts as newest");

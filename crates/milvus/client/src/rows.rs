@@ -52,7 +52,7 @@ pub struct Written {
 #[boxed]
 pub async fn describe(milvus: &Milvus, name: &CollectionName) -> Result<LiveCollection> {
     let described = milvus.collection(name).await?;
-    let schema = schema::schema(described.schema.unwrap_or_default());
+    let schema = schema::read(&described)?;
     let name = CollectionName::new(&name.database, &schema.name);
     let listed = milvus.list_partitions(&name).await?;
 

@@ -1,13 +1,11 @@
-//! Conversion of schemas, users and roles between Milvus's protobuf messages and the metadata files.
+//! Prepares and compares schemas, and converts users and roles between Milvus's messages and the metadata files.
 
 use std::collections::BTreeMap;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use eyrie_api::milvus as pb;
 use eyrie_milvus_formats::logical::meta::{self, KeyValue};
 
-use crate::{Error, Result};
+use crate::{Error, ErrorKind, Result};
 
 /// Key-value pairs for the metadata files.
 pub fn pairs(pairs: Vec<pb::KeyValuePair>) -> Vec<KeyValue> {
@@ -26,154 +24,45 @@ pub fn index(field_name: String, index_name: String, params: Vec<pb::KeyValuePai
     meta::IndexInfo { field_name, index_name, index_type, params, ..meta::IndexInfo::default() }
 }
 
-/// A schema for the metadata files.
-pub fn schema(schema: pb::CollectionSchema) -> meta::CollectionSchema {
-    meta::CollectionSchema {
-        name: schema.name,
-        description: schema.description,
-        auto_id: schema.auto_id,
-        fields: schema.fields.into_iter().map(field).collect(),
-        enable_dynamic_field: schema.enable_dynamic_field,
-        properties: pairs(schema.properties),
-        functions: schema.functions.into_iter().map(function).collect(),
-        struct_array_fields: schema.struct_array_fields.into_iter().map(struct_array).collect(),
-    }
-}
-
-/// A field for the metadata files.
-pub fn field(field: pb::FieldSchema) -> meta::FieldSchema {
-    let default_value_base64 =
-        if field.default_value.is_empty() { String::new() } else { STANDARD.encode(&field.default_value) };
-    meta::FieldSchema {
-        field_id: field.field_id,
-        name: field.name,
-        is_primary_key: field.is_primary_key,
-        description: field.description,
-        data_type: field.data_type,
-        type_params: pairs(field.type_params),
-        index_params: pairs(field.index_params),
-        auto_id: field.auto_id,
-        state: field.state,
-        element_type: field.element_type,
-        is_dynamic: field.is_dynamic,
-        is_partition_key: field.is_partition_key,
-        is_clustering_key: field.is_clustering_key,
-        nullable: field.nullable,
-        is_function_output: field.is_function_output,
-        default_value_base64,
-        ..meta::FieldSchema::default()
-    }
-}
-
-fn function(function: pb::FunctionSchema) -> meta::FunctionSchema {
-    meta::FunctionSchema {
-        name: function.name,
-        id: function.id,
-        description: function.description,
-        kind: function.r#type,
-        input_field_names: function.input_field_names,
-        input_field_ids: function.input_field_ids,
-        output_field_names: function.output_field_names,
-        output_field_ids: function.output_field_ids,
-        params: pairs(function.params),
-    }
-}
-
-fn struct_array(array: pb::StructArrayFieldSchema) -> meta::StructArrayField {
-    meta::StructArrayField {
-        field_id: array.field_id,
-        name: array.name,
-        description: array.description,
-        fields: array.fields.into_iter().map(field).collect(),
-        type_params: pairs(array.type_params),
-        nullable: array.nullable,
-    }
-}
-
-/// A schema for Milvus, with another collection name.
+/// The schema in Milvus's description of a collection.
 ///
 /// # Errors
-/// A default value can't be decoded.
-pub fn schema_back(schema: &meta::CollectionSchema, name: &str) -> Result<pb::CollectionSchema> {
-    // Milvus adds the hidden dynamic field itself; fields that are being dropped are not restored.
-    let fields = schema.fields.iter().filter(|field| !field.is_dynamic && field.state == 0);
-    let arrays = schema.struct_array_fields.iter().map(|array| {
-        Ok(pb::StructArrayFieldSchema {
-            field_id: array.field_id,
-            name: array.name.clone(),
-            description: array.description.clone(),
-            fields: array.fields.iter().map(field_back).collect::<Result<_>>()?,
-            type_params: pairs_back(&array.type_params),
-            nullable: array.nullable,
-        })
-    });
-    Ok(pb::CollectionSchema {
-        name: name.to_owned(),
-        description: schema.description.clone(),
-        auto_id: schema.auto_id,
-        fields: fields.map(field_back).collect::<Result<_>>()?,
-        enable_dynamic_field: schema.enable_dynamic_field || schema.fields.iter().any(|field| field.is_dynamic),
-        properties: pairs_back(&schema.properties),
-        functions: schema.functions.iter().map(function_back).collect(),
-        struct_array_fields: arrays.collect::<Result<_>>()?,
-        ..pb::CollectionSchema::default()
+/// Milvus has sent a damaged one.
+pub fn read(described: &pb::DescribeCollectionResponse) -> Result<meta::CollectionSchema> {
+    meta::CollectionSchema::decode(&described.schema).map_err(|bad| {
+        Error::new(ErrorKind::Refused, format!("Milvus returned an invalid schema: {bad}"))
+            .advise("run the same command again")
+            .caused_by(bad)
     })
+}
+
+/// The schema with which a collection of another name is created.
+pub fn for_creation(schema: &meta::CollectionSchema, name: &str) -> meta::CollectionSchema {
+    let mut made = meta::CollectionSchema { name: name.to_owned(), version: 0, ..schema.clone() };
+    // Milvus adds the hidden dynamic field itself; fields that are being dropped are not restored.
+    made.enable_dynamic_field |= made.fields.iter().any(|field| field.is_dynamic);
+    made.fields.retain(|field| !field.is_dynamic && field.state == 0);
+    made
 }
 
 /// Removes and returns the fields that were added after the collection was created, to be added again in the same
 /// order. Field IDs are sequential; the hidden dynamic field and the arrays of structs follow the original fields.
-pub fn fields_added_later(schema: &mut pb::CollectionSchema) -> Vec<pb::FieldSchema> {
+pub fn fields_added_later(schema: &mut meta::CollectionSchema) -> Vec<meta::FieldSchema> {
     schema.fields.sort_by_key(|field| field.field_id);
     let first = schema.fields.first().map_or(0, |field| field.field_id);
     let gap = schema.fields.iter().zip(first..).position(|(field, id)| field.field_id != id);
 
     let inputs: Vec<&String> = schema.functions.iter().flat_map(|function| &function.input_field_names).collect();
     let can_be_added =
-        |field: &pb::FieldSchema| field.nullable && !field.is_function_output && !inputs.contains(&&field.name);
+        |field: &meta::FieldSchema| field.nullable && !field.is_function_output && !inputs.contains(&&field.name);
     let gap = gap.filter(|gap| schema.fields[*gap..].iter().all(can_be_added));
     gap.map(|gap| schema.fields.split_off(gap)).unwrap_or_default()
 }
 
-/// A field for Milvus.
-///
-/// # Errors
-/// Its default value can't be decoded.
-pub fn field_back(field: &meta::FieldSchema) -> Result<pb::FieldSchema> {
-    let next = "create the collection manually with the field's default value, then restore with \
-                --skip_create_collection";
-    let default_value = field.encoded_default().map_err(|bad| Error::from(bad).advise(next))?;
-    Ok(pb::FieldSchema {
-        field_id: field.field_id,
-        name: field.name.clone(),
-        is_primary_key: field.is_primary_key,
-        description: field.description.clone(),
-        data_type: field.data_type,
-        type_params: pairs_back(&field.type_params),
-        index_params: pairs_back(&field.index_params),
-        auto_id: field.auto_id,
-        state: field.state,
-        element_type: field.element_type,
-        default_value,
-        is_dynamic: field.is_dynamic,
-        is_partition_key: field.is_partition_key,
-        is_clustering_key: field.is_clustering_key,
-        nullable: field.nullable,
-        is_function_output: field.is_function_output,
-    })
-}
-
-fn function_back(function: &meta::FunctionSchema) -> pb::FunctionSchema {
-    pb::FunctionSchema {
-        name: function.name.clone(),
-        id: function.id,
-        description: function.description.clone(),
-        r#type: function.kind,
-        input_field_names: function.input_field_names.clone(),
-        input_field_ids: function.input_field_ids.clone(),
-        output_field_names: function.output_field_names.clone(),
-        output_field_ids: function.output_field_ids.clone(),
-        params: pairs_back(&function.params),
-    }
+/// The error for a schema or a field that cannot be encoded.
+pub fn refuse_encoding(bad: eyrie_milvus_formats::Error) -> Error {
+    Error::from(bad)
+        .advise("create the collection manually with this schema, then restore with --skip_create_collection")
 }
 
 /// Describes the first reason why a collection cannot take the rows of a backup. Fields are matched by name.
@@ -206,11 +95,16 @@ fn takes_values_of(target: &meta::FieldSchema, source: &meta::FieldSchema) -> bo
         let number = |pair: Option<&KeyValue>| pair?.value.parse::<u64>().ok();
         match key {
             "mmap.enabled" | "warmup" => true,
+            // Milvus's own marks
+            _ if key.starts_with("__") => true,
             "max_length" | "max_capacity" => number(target) >= number(source),
             _ => target == source,
         }
     };
+    // A Milvus that does not know a property of the field drops it without an error.
     describe(target) == describe(source)
+        && target.read_element_type().ok() == source.read_element_type().ok()
+        && target.unnamed == source.unnamed
         && (target.nullable || !source.nullable)
         && target.type_params.iter().chain(&source.type_params).all(|pair| fits(&pair.key))
 }

@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use async_recursion::async_recursion as boxed;
 use eyrie_api::milvus as pb;
 use eyrie_milvus_formats::logical::CollectionName;
+use eyrie_milvus_formats::logical::meta::FieldSchema;
 use eyrie_milvus_formats::row_bounds::{Counting, rows_expire};
 use eyrie_milvus_formats::salvage::schema::type_name;
 use eyrie_milvus_formats::undo::quote;
@@ -15,8 +16,7 @@ use serde::Serialize;
 
 use crate::collections::COUNTS_BY_QUERY;
 use crate::reason::Reason;
-use crate::request;
-use crate::{Error, ErrorKind, Milvus, MilvusSettings, Result, Tls};
+use crate::{Error, ErrorKind, Milvus, MilvusSettings, Result, Tls, request, schema};
 
 /// The property of a collection whose searches must name one value of its partition key.
 const ISOLATION: &str = "partitionkey.isolation";
@@ -103,7 +103,7 @@ pub async fn connect_ready(settings: &MilvusSettings) -> Result<Milvus> {
 /// It is not loaded yet, or Milvus failed.
 #[boxed]
 pub async fn load_and_search(milvus: &Milvus, name: &CollectionName) -> Result<Searched> {
-    let fields = milvus.collection(name).await?.schema.unwrap_or_default().fields;
+    let fields = schema::read(&milvus.collection(name).await?)?.fields;
     let indexes = milvus.indexes(name).await?;
     let mut vectors = fields.iter().filter(|field| type_name(field.data_type).ends_with("Vector"));
     let can_load = vectors.all(|field| indexes.iter().any(|index| index.field_name == field.name));
@@ -169,7 +169,7 @@ pub async fn search_vectors(
     not_done: &mut Vec<String>,
 ) -> Result<Option<usize>> {
     let described = milvus.collection(name).await?;
-    let fields = described.schema.unwrap_or_default().fields;
+    let fields = schema::read(&described)?.fields;
     let is_isolated = described.properties.iter().any(|pair| pair.key == ISOLATION);
     let filter = match fields.iter().find(|field| field.is_partition_key && is_isolated) {
         Some(key) => unless_invalid("the search", select_any_tenant(milvus, name, key).await, not_done)?,
@@ -197,7 +197,7 @@ pub async fn search_vectors(
 }
 
 /// A filter for one value of the partition key: one with rows, if there are any.
-async fn select_any_tenant(milvus: &Milvus, name: &CollectionName, key: &pb::FieldSchema) -> Result<String> {
+async fn select_any_tenant(milvus: &Milvus, name: &CollectionName, key: &FieldSchema) -> Result<String> {
     let query_params = vec![pb::KeyValuePair { key: "limit".into(), value: "1".into() }];
     let request = request!(name, QueryRequest { output_fields: vec![key.name.clone()], query_params });
     let mut columns = milvus.query(request).await?.fields_data.into_iter();
@@ -221,14 +221,14 @@ pub async fn release(milvus: &Milvus, name: &CollectionName) -> Result<()> {
 }
 
 /// Only a `MinHash` function has binary output. Milvus accepts only a text for a search in it.
-fn is_minhash_output(field: &pb::FieldSchema) -> bool {
+fn is_minhash_output(field: &FieldSchema) -> bool {
     field.is_function_output && type_name(field.data_type) == "BinaryVector"
 }
 
 /// A search for a constant; `None` for a field without a dimension.
 fn search_request(
     name: &CollectionName,
-    field: &pb::FieldSchema,
+    field: &FieldSchema,
     index: &pb::IndexDescription,
 ) -> Option<pb::SearchRequest> {
     let dimension: usize = field.type_params.iter().find(|one| one.key == "dim")?.value.parse().ok()?;

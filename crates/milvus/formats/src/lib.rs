@@ -9,6 +9,7 @@
 //!               damage, usage    (a bucket's state)      ◀───────┤
 //!               Description      (summary for users)     ◀───────┤
 //!               history          (events for users)      ◀───────┤
+//!               Doubts           (what is not understood) ◀──────┤
 //!               downgrade        (older releases)        ◀───────┤
 //!               Transform        (changes on restore)    ◀───────┘
 //! ```
@@ -30,12 +31,14 @@
 //! 4. Decide what a restore does with it: `why_dropped` in `metadata/transform/mod.rs`, or `metadata/transform/queue.rs` if that
 //!    depends on the queue. For an older Milvus, see `metadata/downgrade.rs`. If the value has paths as text, add their fields to
 //!    `move_paths`; otherwise a restore to another root keeps the old paths.
-//! 5. Describe it in docs/dev/format/milvus.md. Copy lines in `tests/golden/v3_0_1.txt`, and run
+//! 5. Give it a line in `known.txt`. If its value describes a collection, add its message there and in `metadata/doubt.rs`.
+//! 6. Describe it in docs/dev/format/milvus.md. Copy lines in `tests/golden/v3_0_1.txt`, and run
 //!    `EYRIE_BLESS=1 cargo test -p eyrie-milvus-formats golden::`, which writes what a backup sees in these keys.
 
 mod data;
 mod error;
 pub mod ids;
+mod known;
 mod limits;
 mod metadata;
 pub mod release;
@@ -48,10 +51,12 @@ pub use data::{
     wal,
 };
 pub use error::{Error, ErrorKind};
+pub use known::UnknownField;
 pub use metadata::catalog::Catalog;
 pub use metadata::description::Description;
+pub use metadata::doubt::{Doubt, Doubts};
 pub use metadata::key::{Key, LogKind, UnknownKey};
-pub use metadata::layout::{Generation, Layout, RootFinder, UnsupportedLayout};
+pub use metadata::layout::{Generation, Layout, RootFinder, UnsupportedLayout, version_in};
 pub use metadata::queue::QueueKind;
 pub use metadata::references::{Change, DroppedInUse, LossImpact, ObjectRef, References};
 pub use metadata::roots::{Roots, clean_root, find_root};

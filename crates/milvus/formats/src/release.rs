@@ -43,6 +43,10 @@ pub enum ReleaseFault {
     HasEarlyWoodpecker,
     /// The release reads its settings only from `milvus.yaml`, not from `user.yaml`.
     IgnoresUserFile,
+    /// Where Milvus generates primary keys, an upsert gives an existing row a new one.
+    UpsertChangesKeys,
+    /// While it restores a snapshot, it can compact the L0 segments before the rows are there. Deleted rows then return.
+    LosesSnapshotDeletes,
 }
 
 /// Major, minor and patch version.
@@ -125,18 +129,14 @@ impl ReleaseFault {
 
     /// Whether any release of a line has it.
     fn may_affect_line(self, Release { major, minor }: Release) -> bool {
-        let is_known = self
-            .versions()
-            .iter()
-            .any(|range| range.start <= (major, minor, u32::MAX) && (major, minor, 0) < range.end);
-        is_known || self.is_unexamined((major, minor, u32::MAX))
+        self.versions().iter().any(|range| range.start <= (major, minor, u32::MAX) && (major, minor, 0) < range.end)
     }
 
     /// Whether the release with this version has it. An unknown one counts.
     pub fn may_affect_version(self, version: &str) -> bool {
         let Ok(line) = version.parse::<Release>() else { return true };
         match patch_of(version) {
-            Some(patch) => self.affects_version(version) || self.is_unexamined((line.major, line.minor, patch)),
+            Some(_) => self.affects_version(version),
             None => self.may_affect_line(line),
         }
     }
@@ -145,12 +145,6 @@ impl ReleaseFault {
     pub fn affects_version(self, version: &str) -> bool {
         let (Ok(line), Some(patch)) = (version.parse::<Release>(), patch_of(version)) else { return false };
         self.versions().iter().any(|range| range.contains(&(line.major, line.minor, patch)))
-    }
-
-    /// Whether a release is later than the last one that was examined, which has the fault.
-    fn is_unexamined(self, version: Version) -> bool {
-        // Pull request 50201 follows 2.6.23, but no release with it was seen.
-        self == Self::HasEarlyWoodpecker && ((2, 6, 24)..(2, 7, 0)).contains(&version)
     }
 
     /// By Milvus's source. The comments name the commits with the fixes.
@@ -167,6 +161,10 @@ impl ReleaseFault {
             // Pull request 53530
             Self::NestsLocalFiles | Self::MissesLocalStatistics => &[(3, 0, 0)..(3, 0, 2)],
             Self::HasEarlyWoodpecker => &[(2, 6, 0)..(2, 6, 24)],
+            // Pull request 53511
+            Self::UpsertChangesKeys => &[(0, 0, 0)..(3, 0, 3)],
+            // Pull request 56827
+            Self::LosesSnapshotDeletes => &[(3, 0, 0)..(3, 0, 8)],
             // Seen in 2.3.5. Other releases before 2.4 were not examined.
             Self::IgnoresUserFile => &[(0, 0, 0)..(2, 4, 0)],
         }
@@ -175,7 +173,17 @@ impl ReleaseFault {
 
 /// A build such as 2.6.14-dev may precede a fix, so it has no patch version.
 fn patch_of(version: &str) -> Option<u32> {
-    version.split('.').nth(2)?.parse().ok()
+    patch_of_branch_build(version).or_else(|| version.split('.').nth(2)?.parse().ok())
+}
+
+/// The newest release that a build such as `3.0-20261110-63100f8f5b4` contains. Some official images have such a name.
+pub fn patch_of_branch_build(version: &str) -> Option<u32> {
+    /// The days on which 3.0.1 and the later releases were tagged.
+    const TAGGED: [u32; 8] = [20260902, 20260918, 20261013, 20261023, 20261029, 20261110, 20261127, 20261215];
+
+    let (day, _) = version.trim_start_matches('v').strip_prefix("3.0-")?.split_once('-')?;
+    let day: u32 = day.parse().ok()?;
+    Some(TAGGED.partition_point(|tagged| *tagged <= day) as u32)
 }
 
 #[cfg(test)]
@@ -198,6 +206,13 @@ mod tests {
             (ReleaseFault::SkipsFirstFlush, ["2.6.0", "2.6.13"], ["2.5.27", "2.6.14", "3.0.0-beta"]),
             (ReleaseFault::IgnoresPulsarNamespace, ["2.6.0", "2.6.8"], ["2.5.27", "2.6.9", "3.0.0"]),
             (ReleaseFault::IgnoresOlderDeletes, ["2.5.27", "2.6.15"], ["2.5.17", "2.6.16", "3.0.0"]),
+            (ReleaseFault::HasEarlyWoodpecker, ["2.6.0", "2.6.23"], ["2.6.24", "2.6.28", "3.0.0"]),
+            (
+                ReleaseFault::LosesSnapshotDeletes,
+                ["3.0.7", "3.0-20261110-63100f8f5b4"],
+                ["2.6.28", "3.0.8", "3.0-20270105-a"],
+            ),
+            (ReleaseFault::UpsertChangesKeys, ["2.6.28", "3.0.2"], ["3.0.3", "3.0-20261110-63100f8f5b4", "3.1.0"]),
             (ReleaseFault::NestsLocalFiles, ["3.0.0", "3.0.1"], ["2.6.20", "3.0.2", "3.1.0"]),
         ] {
             let is_affected = |version| fault.may_affect(&detect_layout(&[version]));
@@ -216,7 +231,6 @@ mod tests {
     #[test]
     fn a_later_release_is_unknown_unless_a_fix_was_seen() {
         for (fault, version) in [
-            (ReleaseFault::HasEarlyWoodpecker, "2.6.30"),
             (ReleaseFault::MissesLocalStatistics, "3.0.0-beta"),
             (ReleaseFault::MissesLocalStatistics, "master-20260807-954c4e7"),
         ] {

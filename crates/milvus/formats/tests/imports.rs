@@ -7,7 +7,7 @@ use eyrie_milvus_formats::broadcast::{Broadcast, BroadcastKind};
 use eyrie_milvus_formats::history::Deployments;
 use eyrie_milvus_formats::ids::{CollectionId, HybridTs, TaskId};
 use eyrie_milvus_formats::logical::stored_segments::StoredSegments;
-use eyrie_milvus_formats::proto::{ImportJob, SegmentInfo};
+use eyrie_milvus_formats::proto::{ImportJob, KeyValuePair, SegmentInfo};
 use eyrie_milvus_formats::rollback::{Pairs, Rollback};
 use eyrie_milvus_formats::transform::{Options, Queue};
 use eyrie_milvus_formats::undo::find_backfill_target;
@@ -20,6 +20,7 @@ use crate::common::Fixture;
 const SHARDS: [&str; 2] = ["dml_0_10v0", "dml_1_10v1"];
 const JOB: &str = "a/meta/datacoord-meta/import-job/7";
 const TASK: &str = "a/meta/datacoord-meta/import-task/8";
+const OPTIONS: &str = r#"15:{1:"auto_commit" 2:"true"} 15:{1:"timeout" 2:"9s"}"#;
 const HIDDEN: &str = "17:1";
 
 /// States of a job.
@@ -35,6 +36,8 @@ struct JobProgress {
     timeout: u64,
     #[prost(int32, tag = "11")]
     state: i32,
+    #[prost(message, repeated, tag = "15")]
+    options: Vec<KeyValuePair>,
     #[prost(string, repeated, tag = "19")]
     committed_channels: Vec<String>,
     #[prost(bool, tag = "20")]
@@ -74,6 +77,8 @@ fn an_uncommitted_import_stays_hidden_until_the_user_commits_it() {
     assert_eq!(list_segments(&restored), [(4, true, 0), (4, true, 0)]);
     let job = JobProgress::decode(find(&restored, JOB).unwrap()).unwrap();
     assert_eq!((job.state, job.auto_commit, job.timeout), (UNCOMMITTED, false, u64::MAX));
+    let options: Vec<_> = job.options.iter().map(|pair| (pair.key.as_str(), pair.value.as_str())).collect();
+    assert_eq!(options, [("timeout", "9s"), ("auto_commit", "false")], "Milvus derives the field from these");
     assert!(find(&restored, TASK).is_some(), "the commit finds the segments by the task");
     assert!(report.list_tasks()[0].contains(r#"POST {"jobId":"7"} to /v2/vectordb/jobs/import/commit"#), "{report}");
 }
@@ -87,6 +92,45 @@ fn a_running_import_is_named_as_lost_and_only_a_kept_queue_needs_its_job() {
         assert_eq!(find(&restored, JOB).map(|value| ImportJob::decode(value).unwrap().state), state);
         assert!(find(&restored, TASK).is_none());
         assert!(report.list_tasks()[0].contains("import these files again: birds.json"), "{report}");
+    }
+}
+
+#[test]
+fn the_tasks_of_import_v3_lead_to_the_same_segments() {
+    let tasks = ["import-task-v3/8 = 1:7 4:4 8:30", "import-task-v3/9 = 1:7 4:4 8:31", "reshard-task/6 = 1:7"];
+    let tasks = tasks.map(|task| format!("a/meta/datacoord-meta/{task}")).join("\n");
+    for (state, task_count) in [(SORTING, 0), (UNCOMMITTED, 3), (COMMITTING, 3)] {
+        let keys = import(state, HIDDEN, HIDDEN);
+        let old_task = keys.lines().find(|line| line.starts_with(TASK)).unwrap();
+
+        let (restored, _) = restore(&keys.replace(old_task, &tasks), empty_queue());
+
+        assert_eq!(list_segments(&restored), list_segments(&restore(&keys, empty_queue()).0), "{state}");
+        assert_eq!(restored.pairs().filter(|(key, _)| key.windows(5).any(|part| part == b"-task")).count(), task_count);
+    }
+}
+
+#[test]
+fn an_import_with_an_unknown_kind_of_task_is_neither_edited_nor_called_complete() {
+    for state in [SORTING, UNCOMMITTED, COMMITTING] {
+        let keys = import(state, HIDDEN, HIDDEN).replace(TASK, "a/meta/datacoord-meta/import-task-v4/7/8");
+
+        let (restored, report) = restore(&keys, empty_queue());
+
+        assert_eq!(find(&restored, JOB), find(&fixture(&keys), JOB));
+        assert_eq!(list_segments(&restored), [(4, true, 0), (4, true, 0)]);
+        assert_eq!(report.list_tasks(), [""; 0]);
+    }
+}
+
+#[test]
+fn writes_after_the_update_of_an_import_or_of_a_file_resource_are_replayed() {
+    let replay = replay_of("");
+    let payload = encode("1:{1:401 3:160} 7:10 8:-1 11:1");
+    let delete = LogMessage::decode(&Properties::new(), &payload);
+
+    for (kind, is_left_out) in [("49", false), ("50", false), ("51", false), ("321", true)] {
+        assert_eq!(observe(&replay, kind, "1:10 2:7").leave_out(&replay, "dml_0", &delete), is_left_out, "{kind}");
     }
 }
 
@@ -223,7 +267,7 @@ a/meta/datacoord-meta/channel-cp/{second} = 2:x0100000000000000 4:100
 fn import(state: i32, of_first: &str, of_second: &str) -> String {
     let [first, second] = SHARDS;
     format!(
-        r#"{JOB} = 1:7 3:10 4:"birds" 6:"{first}" 6:"{second}" 8:999 11:{state} 14:{{2:"birds.json"}} 20:1
+        r#"{JOB} = 1:7 3:10 4:"birds" 6:"{first}" 6:"{second}" 8:999 11:{state} 14:{{2:"birds.json"}} {OPTIONS} 20:1
 {TASK} = 1:7 2:8 3:10 6:4 10:30 10:31
 a/meta/datacoord-meta/s/10/20/30 = 1:30 2:10 3:20 4:"{first}" 5:5 6:4 {of_first}
 a/meta/datacoord-meta/s/10/20/31 = 1:31 2:10 3:20 4:"{second}" 5:5 6:4 {of_second}"#
@@ -261,7 +305,14 @@ fn observe(replay: &Replay, kind: &str, header: &str) -> LaterChanges {
     let mut changes = LaterChanges::default();
     for (physical, channel, time) in [("dml_0", SHARDS[0], 150), ("dml_1", SHARDS[1], 151)] {
         let time = HybridTs(time);
-        let message = LogMessage { time, body: Body::Other, payload: &[], transaction: None, is_streaming: true };
+        let message = LogMessage {
+            time,
+            body: Body::Other,
+            payload: &[],
+            transaction: None,
+            is_streaming: true,
+            unknown_in_header: None,
+        };
         changes.observe(replay, physical, &message, &describe(kind, channel, header));
     }
     changes

@@ -3,6 +3,7 @@
 mod census;
 mod common;
 mod damage;
+mod doubts;
 mod downgrade;
 mod file_ends;
 mod generated;

@@ -11,8 +11,14 @@ fn group(steps: &[Step]) -> Vec<(u64, Vec<u64>, bool)> {
     let mut transactions = Transactions::default();
     let push = |&(at_ms, body, id): &Step| {
         let transaction = id.map(|id| Transaction { id, keepalive_ms: Some(100) });
-        let message =
-            LogMessage { time: HybridTs::from_unix_ms(at_ms), body, payload: &[], transaction, is_streaming: true };
+        let message = LogMessage {
+            time: HybridTs::from_unix_ms(at_ms),
+            body,
+            payload: &[],
+            transaction,
+            is_streaming: true,
+            unknown_in_header: None,
+        };
         transactions.push(&message, at_ms)
     };
     steps.iter().filter_map(push).map(|one| (one.time.unix_ms(), one.messages, one.is_whole)).collect()

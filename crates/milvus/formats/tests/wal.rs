@@ -482,7 +482,14 @@ fn describe_broadcast(kind: &str, channel: &str, header: &str, task: &str) -> Pr
 }
 
 fn streaming(at_ms: u64, body: Body) -> LogMessage<'static> {
-    LogMessage { time: HybridTs(at_ms << 18), body, payload: &[], transaction: None, is_streaming: true }
+    LogMessage {
+        time: HybridTs(at_ms << 18),
+        body,
+        payload: &[],
+        transaction: None,
+        is_streaming: true,
+        unknown_in_header: None,
+    }
 }
 
 fn insert(at_ms: u64, (partition, segment): (u64, u64), key: u64) -> Vec<u8> {

@@ -96,7 +96,14 @@ by-dev/meta/root-coord/partitions/10/20 = 1:20 4:10
 }
 
 fn message(body: Body) -> LogMessage<'static> {
-    LogMessage { time: HybridTs(900), body, payload: &[], transaction: None, is_streaming: true }
+    LogMessage {
+        time: HybridTs(900),
+        body,
+        payload: &[],
+        transaction: None,
+        is_streaming: true,
+        unknown_in_header: None,
+    }
 }
 
 fn encode(fields: &str) -> Vec<u8> {

@@ -56,8 +56,9 @@ pub struct CreateCollectionBody {
     pub partition_ids: ::prost::alloc::vec::Vec<i64>,
     #[prost(string, repeated, tag = "12")]
     pub partition_names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    #[prost(message, optional, tag = "13")]
-    pub collection_schema: ::core::option::Option<super::milvus::CollectionSchema>,
+    /// An encoded CollectionSchema.
+    #[prost(bytes = "vec", tag = "13")]
+    pub collection_schema: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateIndexHeader {
@@ -146,8 +147,9 @@ pub struct ImportBody {
     >,
     #[prost(message, repeated, tag = "7")]
     pub files: ::prost::alloc::vec::Vec<ImportFile>,
-    #[prost(message, optional, tag = "8")]
-    pub schema: ::core::option::Option<super::milvus::CollectionSchema>,
+    /// An encoded CollectionSchema.
+    #[prost(bytes = "vec", tag = "8")]
+    pub schema: ::prost::alloc::vec::Vec<u8>,
     #[prost(int64, tag = "9")]
     pub job_id: i64,
 }

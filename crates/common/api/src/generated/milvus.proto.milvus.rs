@@ -109,8 +109,9 @@ pub struct DescribeCollectionRequest {
 pub struct DescribeCollectionResponse {
     #[prost(message, optional, tag = "1")]
     pub status: ::core::option::Option<Status>,
-    #[prost(message, optional, tag = "2")]
-    pub schema: ::core::option::Option<CollectionSchema>,
+    /// An encoded CollectionSchema, so that no field of it is lost.
+    #[prost(bytes = "vec", tag = "2")]
+    pub schema: ::prost::alloc::vec::Vec<u8>,
     #[prost(int64, tag = "3")]
     pub collection_id: i64,
     #[prost(string, repeated, tag = "4")]
@@ -138,6 +139,7 @@ pub struct DescribeCollectionResponse {
     #[prost(int64, tag = "16")]
     pub db_id: i64,
 }
+/// Only mocks of Milvus use this message and its parts.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CollectionSchema {
     #[prost(string, tag = "1")]

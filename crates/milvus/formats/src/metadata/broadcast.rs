@@ -4,7 +4,7 @@
 //! put the task's key ─▶ a message to each shard ─▶ change keys, in many revisions and any order ─▶ mark the task as finished
 //! ```
 //! The keys are consistent only before the first step and after the last, so a task is treated as a transaction. Numbers
-//! are those of `messages.proto` and `streaming.proto` in Milvus 3.0.0.
+//! are those of `messages.proto` and `streaming.proto` in Milvus 3.0.8.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -70,7 +70,7 @@ pub enum BroadcastKind {
     Index,
     /// Changes users, roles or grants.
     Access,
-    /// Changes a database, an alias or a resource group.
+    /// Changes a database, an alias, a resource group or a file resource.
     Naming,
     /// Begins or ends work that has keys of its own: an import, a snapshot or a refresh.
     Job,
@@ -106,14 +106,14 @@ impl Broadcast {
             13 => (Kind::AlterCollection, Some(2)),
             14 => (Kind::Load, Some(2)),
             15 => (Kind::Release, Some(2)),
-            16..=20 | 32 | 33 => (Kind::Naming, None),
+            16..=20 | 32 | 33 | 50 | 51 => (Kind::Naming, None),
             21..=31 => (Kind::Access, None),
             34 => (Kind::Index, Some(2)),
             35 | 36 => (Kind::Index, Some(1)),
             38 => (Kind::Truncate, Some(2)),
             11 => (Kind::Job, None),
             39 | 41 => (Kind::Job, Some(2)),
-            40 | 43 | 44 => (Kind::Job, Some(1)),
+            40 | 43 | 44 | 49 => (Kind::Job, Some(1)),
             42 => (Kind::Backfill, Some(1)),
             45 => (Kind::CommitImport(TaskId(id_in_header(JOB_OF_HEADER))), Some(1)),
             46 => (Kind::RollbackImport(TaskId(id_in_header(JOB_OF_HEADER))), Some(1)),

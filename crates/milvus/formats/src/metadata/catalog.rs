@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use crate::data::documents::foreign_folder;
-use crate::data::wal::columns::is_known_type;
 use crate::ids::{CollectionId, DatabaseId, FieldId, HybridTs, IndexId, PartitionId, TaskId};
 use crate::metadata::broadcast::is_finished_task;
+use crate::metadata::doubt::{Doubt, DoubtFinder, Doubts};
 use crate::metadata::imports::{Import, ImportKeys};
 use crate::metadata::key::Key;
 use crate::metadata::queue::{QueueEvidence, QueueKind};
@@ -54,6 +54,17 @@ pub struct Catalog {
     pub clock_ms: Option<u64>,
     /// Keys and values that could not be parsed.
     pub unparsed_keys: Vec<UnparsedKey>,
+    /// The collections that are not fully understood.
+    pub doubts: Doubts,
+}
+
+/// Builds a [`Catalog`] from the keys of one deployment, in any order.
+#[derive(Debug)]
+pub struct CatalogReader<'r> {
+    roots: &'r Roots,
+    catalog: Catalog,
+    imports: ImportKeys,
+    doubts: DoubtFinder,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
@@ -84,29 +95,26 @@ pub struct Collection {
     /// The partitions that are being dropped. Their keys stay for hours.
     #[serde(skip)]
     pub dropped_partitions: BTreeSet<PartitionId>,
-    /// Whether a field has a type whose values this crate cannot read.
-    #[serde(skip)]
-    pub has_unknown_type: bool,
 }
 
 /// Why the rows of a collection cannot be brought back into a running Milvus.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ImportObstacle {
     /// The collection is an external collection.
     External,
     /// The collection's database is encrypted.
     Encrypted,
-    /// A field has an unknown type.
-    UnknownType,
+    /// The collection is not fully understood.
+    Doubt(Doubt),
 }
 
 impl std::fmt::Display for ImportObstacle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Self::External => "the rows of an external collection are not stored in Milvus",
-            Self::Encrypted => "Milvus encrypts the files of the database",
-            Self::UnknownType => "a field has a type that this release of Eyrie does not know",
-        })
+        match self {
+            Self::External => f.write_str("the rows of an external collection are not stored in Milvus"),
+            Self::Encrypted => f.write_str("Milvus encrypts the files of the database"),
+            Self::Doubt(doubt) => f.write_str(&doubt.to_sentence()),
+        }
     }
 }
 
@@ -139,39 +147,57 @@ impl Collection {
     }
 }
 
-impl Catalog {
-    /// Decodes the keys of the deployment at `roots` and ignores all others.
-    pub fn read<B: AsRef<[u8]>>(roots: &Roots, pairs: impl IntoIterator<Item = (B, B)>) -> Catalog {
-        let mut catalog = Catalog::default();
-        let mut imports = ImportKeys::default();
-        for (raw, value) in pairs {
-            let raw = raw.as_ref();
-            let value = value.as_ref();
-            let key = match Key::parse(roots, raw) {
-                Ok(key) => key,
-                Err(unknown) if roots.claim(raw).is_some() => {
-                    catalog.unparsed_keys.push(unknown.into());
-                    continue;
-                }
-                Err(_) => continue,
-            };
-            imports.add(&key, value);
-            match Value::decode(&key, value) {
-                // Milvus keeps finished schema changes for a while, to recognize repetitions.
-                Ok(_) if matches!(key, Key::BroadcastTask(_)) && is_finished_task(value) => {}
-                Ok(decoded) => {
-                    catalog.queue_evidence.observe(roots, &key, &decoded);
-                    catalog.snapshot_jobs.observe(&key, value);
-                    catalog.take(key, decoded);
-                }
-                Err(bad) => catalog.unparsed_keys.push(bad.into()),
+impl<'r> CatalogReader<'r> {
+    /// A reader for the deployment at `roots`.
+    pub fn new(roots: &'r Roots) -> Self {
+        Self { roots, catalog: Catalog::default(), imports: ImportKeys::default(), doubts: DoubtFinder::default() }
+    }
+
+    /// Decodes a key of the deployment, and ignores any other.
+    pub fn add(&mut self, raw: &[u8], value: &[u8]) {
+        let Self { roots, catalog, imports, doubts } = self;
+        let key = match Key::parse(roots, raw) {
+            Ok(key) => key,
+            Err(unknown) if roots.claim(raw).is_some() => {
+                doubts.add_unknown(&unknown.key, value);
+                return catalog.unparsed_keys.push(unknown.into());
             }
+            Err(_) => return,
+        };
+
+        let decoded = Value::decode(&key, value);
+        imports.add(&key, value);
+        doubts.add(&key, value, decoded.as_ref().ok());
+        match decoded {
+            // Milvus keeps finished schema changes for a while, to recognize repetitions.
+            Ok(_) if matches!(key, Key::BroadcastTask(_)) && is_finished_task(value) => {}
+            Ok(decoded) => {
+                catalog.queue_evidence.observe(roots, &key, &decoded);
+                catalog.snapshot_jobs.observe(&key, value);
+                catalog.take(key, decoded);
+            }
+            Err(bad) => catalog.unparsed_keys.push(bad.into()),
         }
-        catalog.imports = imports.into_imports();
+    }
+
+    /// The catalog of the keys so far.
+    pub fn finish(self) -> Catalog {
+        let mut catalog = self.catalog;
+        catalog.imports = self.imports.into_imports();
         for import in catalog.imports.values().filter(|import| import.commit().is_some()) {
             catalog.segments.mark_committed(import);
         }
+        catalog.doubts = self.doubts.finish(&catalog);
         catalog
+    }
+}
+
+impl Catalog {
+    /// Decodes the keys of the deployment at `roots` and ignores all others.
+    pub fn read<B: AsRef<[u8]>>(roots: &Roots, pairs: impl IntoIterator<Item = (B, B)>) -> Catalog {
+        let mut reader = CatalogReader::new(roots);
+        pairs.into_iter().for_each(|(key, value)| reader.add(key.as_ref(), value.as_ref()));
+        reader.finish()
     }
 
     /// The kind of the message queue, or `None` if no key shows it.
@@ -186,20 +212,20 @@ impl Catalog {
         format!("{}.{}", self.name_of_database(database), found.name)
     }
 
-    /// The existing collections whose schemas show that their rows cannot be imported or undone.
+    /// The existing collections whose rows cannot be imported or undone, or not with certainty.
     pub fn list_import_obstacles(&self) -> BTreeMap<ImportObstacle, Vec<CollectionId>> {
         let mut found = BTreeMap::<_, Vec<_>>::new();
         for (id, collection) in &self.collections {
-            let obstacle = match collection {
-                _ if collection.state != CollectionState::Created || collection.name.is_empty() => continue,
-                Collection { external: Some(_), .. } => ImportObstacle::External,
-                Collection { database: Some(database), .. } if self.encrypted.contains(database) => {
-                    ImportObstacle::Encrypted
-                }
-                Collection { has_unknown_type: true, .. } => ImportObstacle::UnknownType,
-                _ => continue,
-            };
-            found.entry(obstacle).or_default().push(*id);
+            if collection.state != CollectionState::Created || collection.name.is_empty() {
+                continue;
+            }
+            let is_encrypted = collection.database.is_some_and(|database| self.encrypted.contains(&database));
+            let obstacles = [
+                collection.external.as_ref().map(|_| ImportObstacle::External),
+                is_encrypted.then_some(ImportObstacle::Encrypted),
+                self.doubts.of(*id).cloned().map(ImportObstacle::Doubt),
+            ];
+            obstacles.into_iter().flatten().for_each(|obstacle| found.entry(obstacle).or_default().push(*id));
         }
         found
     }
@@ -226,9 +252,7 @@ impl Catalog {
                 collection.partitions.insert(id, partition.partition_name);
             }
             (Key::Field(collection, id), Value::Field(field)) => {
-                let collection = self.collection(collection);
-                collection.has_unknown_type |= !is_known_type(field.data_type);
-                collection.fields.insert(id, field.name);
+                self.collection(collection).fields.insert(id, field.name);
             }
             (Key::Alias(_, name), Value::Alias(alias)) => {
                 self.collection(CollectionId(alias.collection_id)).aliases.insert(name);

@@ -11,6 +11,7 @@ use std::fmt;
 use thiserror::Error;
 
 use crate::data::logical::is_vector_type;
+use crate::data::logical::meta::{FieldSchema, StructArrayField};
 use crate::metadata::key::Key;
 use crate::metadata::layout::{Layout, generation_of_key, is_known};
 use crate::metadata::value::{SegmentLevel, TOMBSTONE, Value, message};
@@ -66,6 +67,8 @@ pub enum Feature {
     OptionalField,
     /// A nullable vector field.
     NullableVector,
+    /// An array whose elements may be null, or are arrays.
+    ArrayElements,
     FunctionType(i32),
     ExternalCollection,
     /// A value that this crate cannot decode.
@@ -120,6 +123,9 @@ fn features(key: &Key, value: &[u8]) -> Vec<Feature> {
         Ok(Value::SegmentIndex(index)) if index.index_store_path_version != 0 => vec![Feature::IndexPath],
         Ok(Value::Field(field)) => of_field(&field, value),
         Ok(Value::Collection(collection)) => of_schema(&collection.schema.unwrap_or_default()),
+        Ok(Value::Opaque) if matches!(key, Key::StructField(..)) => {
+            StructArrayField::decode(value).iter().flat_map(|array| &array.fields).filter_map(of_elements).collect()
+        }
         Ok(Value::Opaque) => of_function(key, value),
         Ok(_) => Vec::new(),
         Err(_) => vec![Feature::BadValue],
@@ -146,7 +152,12 @@ fn of_field(field: &proto::FieldSchema, value: &[u8]) -> Vec<Feature> {
     if read_number(value, NULLABLE) != 0 || has_field(value, DEFAULT_VALUE) {
         features.push(if is_vector_type(field.data_type) { Feature::NullableVector } else { Feature::OptionalField });
     }
+    features.extend(FieldSchema::decode(value).iter().filter_map(of_elements));
     features
+}
+
+fn of_elements(field: &FieldSchema) -> Option<Feature> {
+    field.has_listed_elements().then_some(Feature::ArrayElements)
 }
 
 /// Before 2.3, fields were part of the collection's schema.
@@ -172,6 +183,8 @@ fn needs_downgrade_check(key: &Key) -> bool {
             | Key::Session(_)
             | Key::Snapshot(..)
             | Key::SnapshotWork(..)
+            | Key::ExportTask(..)
+            | Key::ImportWork(..)
             | Key::Wal(..)
             | Key::Replication(_)
             | Key::BroadcastTask(_)
@@ -192,6 +205,7 @@ impl Feature {
             | Feature::LogFormat
             | Feature::IndexPath
             | Feature::ExternalCollection
+            | Feature::ArrayElements
             | Feature::NullableVector => Some(Release::V3_0),
             Feature::LevelZero => Some(Release::V2_4),
             Feature::TextIndex | Feature::JsonIndex(0 | 1) | Feature::OptionalField => Some(Release::V2_5),
@@ -236,6 +250,7 @@ impl fmt::Display for Feature {
             Feature::FieldType(27) => f.write_str("a field of type Mol (27)"),
             Feature::FieldType(number) => write!(f, "a field of type {number}"),
             Feature::OptionalField => f.write_str("a field that is nullable or has a default value"),
+            Feature::ArrayElements => f.write_str("an array with null elements, or an array of arrays"),
             Feature::NullableVector => f.write_str("a nullable vector field"),
             Feature::FunctionType(number) => write!(f, "a function of type {number}"),
             Feature::ExternalCollection => f.write_str("an external collection"),

@@ -5,7 +5,7 @@
 //! ```
 //! Before Milvus 3.0, an import runs until it is completed. Since then, Milvus acknowledges a commit while the job is
 //! committing, so such a job counts as complete. Its rows count as written when the commit reached their shard.
-//! Numbers are those of `data_coord.proto` and `internal.proto` in Milvus 3.0.0.
+//! Numbers are those of `data_coord.proto` and `internal.proto` in Milvus 3.0.8.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,6 +13,7 @@ use prost::Message;
 use serde::{Deserialize, Serialize};
 
 use super::broadcast::{Broadcast, BroadcastKind, list_deliveries};
+use super::key::ImportWork;
 use super::wire::{put_bytes, remove_fields, set_number};
 use crate::ids::{CollectionId, HybridTs, SegmentId, TaskId, physical_of};
 use crate::limits::FAILED_IMPORT_KEPT_MS;
@@ -29,6 +30,9 @@ const CLEANUP_OF_JOB: u32 = 9;
 const RESERVED_BYTES_OF_JOB: u32 = 10;
 pub(crate) const STATE_OF_JOB: u32 = 11;
 const REASON_OF_JOB: u32 = 12;
+
+/// The field of every kind of task that has the ID of its job.
+pub(crate) const JOB_OF_TASK: u32 = 1;
 
 /// An import in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -114,6 +118,12 @@ impl ImportKeys {
                 let Ok(task) = proto::ImportTask::decode(value) else { return };
                 let segments = task.segment_ids.into_iter().chain(task.sorted_segment_ids).map(SegmentId);
                 self.segments.entry(TaskId(task.job_id)).or_default().extend(segments);
+            }
+            Key::ImportWork(ImportWork::Segment, _) => {
+                // The segments of earlier attempts stay hidden, and Milvus drops them at its start.
+                let Ok(task) = proto::ImportTaskV3::decode(value) else { return };
+                let segment = (task.segment_id != 0).then_some(SegmentId(task.segment_id));
+                self.segments.entry(TaskId(task.job_id)).or_default().extend(segment);
             }
             Key::BroadcastTask(_) => {
                 let BroadcastKind::CommitImport(job) = Broadcast::of_task(value).kind else { return };

@@ -65,6 +65,8 @@ pub enum Key {
     ImportTask(TaskId),
     /// `datacoord-meta/preimport-task/…` (2.4)
     PreImportTask(TaskId),
+    /// `datacoord-meta/import-task-v3/…` and similar (3.0.7): the tasks of Import V3.
+    ImportWork(ImportWork, TaskId),
     /// `importtask/…` (2.3)
     OldImportTask(TaskId),
     /// `datacoord-meta/compaction-task/…` (2.4): type, trigger ID and plan ID.
@@ -81,6 +83,8 @@ pub enum Key {
     Snapshot(CollectionId, i64),
     /// `datacoord-meta/copy-segment-job/…` and similar (3.0): jobs for snapshots and external collections.
     SnapshotWork(SnapshotWork, TaskId),
+    /// `datacoord-meta/export-snapshot-task/…` (3.0.8): the job that exports a snapshot, and one of its tasks.
+    ExportTask(TaskId, TaskId),
     /// `datacoord-meta/file_resource…` (3.0): the part after `datacoord-meta/`. No release writes it yet.
     OtherFileResource(String),
     /// `datacoord-meta/global-segment-expire`
@@ -185,6 +189,29 @@ pub enum AliasPlace {
     Aliases,
     /// `root-coord/collection-alias/`
     CollectionAlias,
+}
+
+/// The kinds of tasks of Import V3, in the order in which a job has them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum ImportWork {
+    /// Counts the rows of the source files.
+    Count,
+    /// Sorts the rows into temporary files for each shard.
+    Reshard,
+    /// Writes one segment from such files.
+    Segment,
+}
+
+impl ImportWork {
+    const ALL: [ImportWork; 3] = [ImportWork::Count, ImportWork::Reshard, ImportWork::Segment];
+
+    fn in_keys(self) -> &'static str {
+        match self {
+            ImportWork::Count => "preimport-v3-task",
+            ImportWork::Reshard => "reshard-task",
+            ImportWork::Segment => "import-task-v3",
+        }
+    }
 }
 
 /// Data coordinator jobs that are not continued after a restore.
@@ -300,14 +327,14 @@ impl Key {
             Key::ChannelCheckpoint(_) => "channel checkpoint",
             Key::ChannelRemoval(_) => "channel removal",
             Key::ImportJob(_) => "import job",
-            Key::ImportTask(_) | Key::OldImportTask(_) => "import task",
+            Key::ImportTask(_) | Key::ImportWork(..) | Key::OldImportTask(_) => "import task",
             Key::PreImportTask(_) => "pre-import task",
             Key::CompactionTask(..) => "compaction task",
             Key::AnalyzeTask(_) => "analyze task",
             Key::StatsTask(_) => "statistics task",
             Key::PartitionStats(..) | Key::CurrentPartitionStats(..) => "partition statistics",
             Key::Snapshot(..) => "snapshot",
-            Key::SnapshotWork(..) => "work on a snapshot",
+            Key::SnapshotWork(..) | Key::ExportTask(..) => "work on a snapshot",
             Key::SegmentExpire => "segment expiry",
             Key::FieldIndex(..) => "index",
             Key::SegmentIndex(..) => "index of a segment",
@@ -362,6 +389,7 @@ impl fmt::Display for Key {
             Key::ImportJob(id) => write!(f, "datacoord-meta/import-job/{id}"),
             Key::ImportTask(id) => write!(f, "datacoord-meta/import-task/{id}"),
             Key::PreImportTask(id) => write!(f, "datacoord-meta/preimport-task/{id}"),
+            Key::ImportWork(work, id) => write!(f, "datacoord-meta/{}/{id}", work.in_keys()),
             Key::OldImportTask(id) => write!(f, "importtask/{id}"),
             Key::CompactionTask(kind, trigger, plan) => {
                 write!(f, "datacoord-meta/compaction-task/{kind}/{trigger}/{plan}")
@@ -376,6 +404,7 @@ impl fmt::Display for Key {
             }
             Key::Snapshot(c, id) => write!(f, "datacoord-meta/snapshot/{c}/{id}"),
             Key::SnapshotWork(work, id) => write!(f, "datacoord-meta/{}/{id}", work.in_keys()),
+            Key::ExportTask(job, id) => write!(f, "datacoord-meta/export-snapshot-task/{job}/{id}"),
             Key::OtherFileResource(rest) => write!(f, "datacoord-meta/{rest}"),
             Key::SegmentExpire => f.write_str("datacoord-meta/global-segment-expire"),
             Key::DataCoordIds => f.write_str("idTimestamp"),

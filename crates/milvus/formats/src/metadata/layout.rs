@@ -325,7 +325,11 @@ fn looks_like_milvus(mark: &str, below_meta: &str) -> bool {
 /// The first generation that writes this class of key.
 pub(crate) fn generation_of_key(key: &Key) -> Generation {
     match key {
-        Key::Snapshot(..) | Key::SnapshotWork(..) | Key::OtherFileResource(_) => Generation::V3_0,
+        Key::Snapshot(..)
+        | Key::SnapshotWork(..)
+        | Key::ExportTask(..)
+        | Key::ImportWork(..)
+        | Key::OtherFileResource(_) => Generation::V3_0,
         Key::Pchannel(_)
         | Key::BroadcastTask(_)
         | Key::StreamingCoord(_)
@@ -373,7 +377,7 @@ pub(crate) fn is_known(version: &str) -> bool {
 }
 
 /// The Milvus version recorded in a key's value.
-pub(crate) fn version_in(key: &Key, value: &[u8]) -> Option<String> {
+pub fn version_in(key: &Key, value: &[u8]) -> Option<String> {
     let version = match key {
         Key::Session(_) => session_version(value),
         Key::Release => std::str::from_utf8(value).ok().map(|text| text.trim().to_owned()),

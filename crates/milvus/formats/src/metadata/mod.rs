@@ -6,6 +6,7 @@ pub mod census;
 pub mod consistency;
 pub mod damage;
 pub mod description;
+pub(crate) mod doubt;
 pub mod downgrade;
 pub mod grants;
 pub mod history;

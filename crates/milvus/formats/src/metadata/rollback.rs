@@ -158,9 +158,11 @@ fn stored_by(key: &Key, value: &[u8]) -> Option<CollectionId> {
         | Key::CurrentPartitionStats(id, ..)
         | Key::Snapshot(id, _) => Some(*id),
         Key::ChannelCheckpoint(channel) | Key::ChannelRemoval(channel) => collection_of_channel(channel),
-        Key::CompactionTask(..) | Key::ImportJob(_) | Key::ImportTask(_) | Key::PreImportTask(_) => {
-            of_value(COLLECTION_OF_JOB)
-        }
+        Key::CompactionTask(..)
+        | Key::ImportJob(_)
+        | Key::ImportTask(_)
+        | Key::PreImportTask(_)
+        | Key::ImportWork(..) => of_value(COLLECTION_OF_JOB),
         Key::SnapshotWork(SnapshotWork::CopyJob | SnapshotWork::CopyTask, _) => of_value(COLLECTION_OF_JOB),
         Key::AnalyzeTask(_) | Key::StatsTask(_) => of_value(COLLECTION_OF_TASK),
         _ => None,

@@ -244,7 +244,11 @@ impl JobCleanup {
     /// Whether this is the key of unfinished work. A broadcast is removed also if the queue is kept: it would create
     /// its job again, which would copy finished segments a second time.
     pub(crate) fn removes(&self, key: &Key) -> bool {
-        matches!(key, Key::SnapshotWork(..)) && !self.kept.contains(key) || self.broadcasts.contains(key)
+        match key {
+            Key::SnapshotWork(..) => !self.kept.contains(key),
+            Key::ExportTask(job, _) => !self.kept.contains(&Key::SnapshotWork(SnapshotWork::ExportJob, *job)),
+            _ => self.broadcasts.contains(key),
+        }
     }
 
     /// The value of a snapshot's key without the pins of jobs; `None` if it has none, and for other keys.

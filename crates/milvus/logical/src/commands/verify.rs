@@ -80,7 +80,7 @@ async fn compare(store: &Store, name: &BackupName, read: bool, record: bool, rep
     let mut found = Verified { lengths_only: manifest.is_none(), unopened: info.is_none(), ..Verified::default() };
 
     // Check every binlog against the lengths in the metadata, whichever program wrote it.
-    let (named, mut exported) = named_objects(&folder, info.as_ref(), manifest.as_ref(), reporter).await?;
+    let (named, mut exported) = named_objects(&folder, info.as_ref(), manifest.as_ref()).await?;
     let sealed = manifest.as_ref().is_some_and(Manifest::is_sealed);
     compare_lengths(&mut found, &named, &there, sealed);
     // Most files missing from an export were already reported.
@@ -112,7 +112,6 @@ async fn named_objects(
     folder: &Bucket,
     info: Option<&BackupInfo>,
     manifest: Option<&Manifest>,
-    reporter: &Reporter,
 ) -> Result<(BTreeMap<String, u64>, Vec<String>)> {
     let mut named = BTreeMap::new();
     let mut exported = Vec::new();
@@ -121,12 +120,11 @@ async fn named_objects(
             for collection in &info.collection_backups {
                 if let Some(export) = &collection.snapshot_backup {
                     let export = Exported::read(folder, export).await?;
-                    export.unread.iter().for_each(|why| reporter.warn(why));
                     let objects = manifest.map_or(&export.objects, |manifest| &manifest.objects);
                     let objects = objects.range(export.root.clone()..);
                     let own = objects.take_while(|(key, _)| key.starts_with(&export.root));
                     named.extend(own.map(|(key, object)| (key.clone(), object.len)));
-                    exported.extend(export.faults);
+                    exported.extend(export.faults.into_iter().chain(export.unread));
                 }
                 let grouping = Grouping::of(collection);
                 named.extend(collection.segments().flat_map(|segment| layout::logs(segment, grouping)));

@@ -19,6 +19,8 @@ pub(crate) struct Exported {
     pub(crate) objects: BTreeMap<String, Object>,
     /// Number of rows, including deleted ones; `None` if a segment file can't be read.
     pub(crate) rows: Option<u64>,
+    /// Whether a segment has only deletes, which apply to other segments.
+    pub(crate) has_level_zero: bool,
     /// Missing files and other faults.
     pub(crate) faults: Vec<String>,
     /// Segment files in an unknown format: the files that they reference are not checked.
@@ -70,6 +72,7 @@ impl Exported {
         for (segment, bytes) in read.into_iter().flatten() {
             match bundle.segment(&bytes) {
                 Ok(of_segment) => {
+                    found.has_level_zero |= of_segment.is_level_zero;
                     found.rows = found.rows.map(|rows| rows + of_segment.rows);
                     let missing = of_segment.files.iter().filter(|file| !found.objects.contains_key(*file));
                     found.faults.extend(missing.map(|file| format!("{file} is missing")));

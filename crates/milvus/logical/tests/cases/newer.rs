@@ -89,6 +89,52 @@ async fn milvus_exports_and_takes_back_what_it_exported() {
 }
 
 #[tokio::test]
+async fn an_export_in_an_unknown_format_is_not_verified_and_replaces_nothing() {
+    let world = world_of_version("v3.0.8").await;
+    world.fake_milvus.add("birds", &[(10, 0)]).await;
+    let created = world.created_as("one", Format::Auto).await;
+    let export = created.info.collection_backups[0].snapshot_backup.as_ref().unwrap();
+    let bucket = world.clients.store.bucket();
+    let key = format!("one/{}", export.metadata_path);
+    let description = String::from_utf8(bucket.read(&key).await.unwrap().into()).unwrap();
+    bucket.put(&key, description.replace(r#""format_version":4"#, r#""format_version":9"#)).await.unwrap();
+    let name = BackupName::parse("one").unwrap();
+    bucket.delete(&name.manifest()).await.unwrap();
+
+    let found = verify::verify(&world.clients.store, &name, true, &Reporter::none()).await.unwrap();
+    assert_eq!(found.faults.len(), 1, "{found:?}");
+    assert_doubted(&world).await;
+}
+
+#[tokio::test]
+async fn an_export_with_l0_deletes_is_verified_only_by_a_release_that_keeps_them() {
+    let segments = [Segment { logs: vec![rows(0..6)], deletes: Vec::new() }, Segment::deletes(vec![(0, 20)])];
+    for (version, is_doubted) in [("v3.0.7", true), ("v3.0.8", false)] {
+        let world = world_of_version(version).await;
+        world.fake_milvus.add_segments("birds", &segments).await;
+        world.created_as("one", Format::Auto).await;
+
+        if is_doubted {
+            assert_doubted(&world).await;
+        } else {
+            assert!(world.restore("one", &suffix("_r")).await.unwrap().failed.is_empty());
+        }
+    }
+}
+
+/// The backup `one` is restored beside `birds` without a claim of success, and does not replace it.
+async fn assert_doubted(world: &World) {
+    let replace = restore::Options { drop_exist_collection: true, ..restore::Options::default() };
+    let before = world.fake_milvus.rows();
+    assert_eq!(world.restore("one", &replace).await.unwrap_err().kind, ErrorKind::Unsupported);
+    assert_eq!(world.fake_milvus.rows(), before);
+
+    let restored = world.restore("one", &suffix("_r")).await.unwrap();
+    assert_eq!((restored.done.len(), restored.failed[0].1.kind), (0, ErrorKind::Unfinished));
+    assert!(world.fake_milvus.rows().contains_key("birds_r"));
+}
+
+#[tokio::test]
 async fn several_segments_come_in_one_import_and_each_is_counted() {
     let mut world = world_of_version("v2.6.12").await;
     world.fake_milvus.add("birds", &[(4, 1), (5, 0), (6, 2), (7, 0), (8, 0)]).await;

@@ -177,7 +177,10 @@ fn segment_file(info: &pb::PersistentSegmentInfo, [inserts, deletes]: &[Vec<Stri
         many(&[[long(0), many(&[]), text("parquet"), many(&all)].concat()])
     };
     [
-        [info.segment_id, info.partition_id, 2].iter().flat_map(|number| long(*number)).collect(),
+        [info.segment_id, info.partition_id, if inserts.is_empty() { 1 } else { 2 }]
+            .iter()
+            .flat_map(|number| long(*number))
+            .collect(),
         text("by-dev-rootcoord-dml_0_1v0"),
         long(info.num_rows),
         position.clone(),

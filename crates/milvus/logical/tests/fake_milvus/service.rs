@@ -76,7 +76,7 @@ impl MilvusService for FakeMilvus {
         let collection = found!(self, &request.get_ref().collection_name, DescribeCollectionResponse);
         Ok(Response::new(pb::DescribeCollectionResponse {
             collection_id: collection.id,
-            schema: Some(collection.schema),
+            schema: prost::Message::encode_to_vec(&collection.schema),
             shards_num: 1,
             aliases: self.describe_aliases(collection.id, &request.get_ref().collection_name),
             properties: collection.properties,

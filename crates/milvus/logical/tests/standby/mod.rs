@@ -209,7 +209,7 @@ impl State {
                     database_id: header.db_id,
                     partitions: body.partition_names.into_iter().zip(body.partition_ids).collect(),
                     channels: body.virtual_channel_names,
-                    schema: body.collection_schema.unwrap(),
+                    schema: prost::Message::decode(&*body.collection_schema).unwrap(),
                     ..Collection::default()
                 };
                 self.collections.insert(format!("{}.{}", body.db_name, body.collection_name), collection);
@@ -406,7 +406,7 @@ impl MilvusService for Standby {
             Some(collection) => pb::DescribeCollectionResponse {
                 status: ok(),
                 collection_id: collection.id,
-                schema: Some(collection.schema),
+                schema: prost::Message::encode_to_vec(&collection.schema),
                 virtual_channel_names: collection.channels,
                 ..Default::default()
             },

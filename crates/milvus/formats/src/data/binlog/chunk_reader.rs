@@ -24,10 +24,10 @@ pub struct ChunkReader {
 }
 
 /// What a row of a column is.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) enum Content {
     Values(Physical),
-    Lists(lists::ListLevels),
+    Lists(lists::ListLevels, lists::ListForm),
 }
 
 impl ChunkReader {
@@ -39,7 +39,7 @@ impl ChunkReader {
     ) -> Result<Self, Error> {
         let values_max = match content {
             Content::Values(_) => rows,
-            Content::Lists(_) => metadata.num_values().unsigned_abs().min(LOG_VALUES_MAX) as usize,
+            Content::Lists(..) => metadata.num_values().unsigned_abs().min(LOG_VALUES_MAX) as usize,
         };
 
         call_library(BAD_PAGE, || {
@@ -57,9 +57,9 @@ impl ChunkReader {
     pub fn read(&mut self, rows_max: usize) -> Result<Column, Error> {
         let rows = rows_max.min(self.rows_left);
         self.rows_left -= rows;
-        let column = call_library(BAD_PAGE, || match self.content {
-            Content::Values(physical) => decode(&mut self.reader, physical, rows),
-            Content::Lists(levels) => lists::decode(&mut self.reader, rows, levels),
+        let column = call_library(BAD_PAGE, || match &self.content {
+            Content::Values(physical) => decode(&mut self.reader, *physical, rows),
+            Content::Lists(levels, form) => lists::decode(&mut self.reader, rows, levels, *form),
         })?;
 
         let value_count = column.valid.iter().filter(|is_valid| **is_valid).count();

@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Chunk, ChunkReader, Column, Log, Parquet};
+use super::{Chunk, ChunkReader, Column, ListForm, Log, Parquet};
 use crate::Error;
 
 /// The rows of a field that were not read yet.
 #[derive(Debug)]
 pub struct FieldReader {
+    form: ListForm,
     current: Option<ChunkReader>,
     chunks: VecDeque<(Arc<Parquet>, Chunk, Bytes)>,
 }
@@ -20,8 +21,8 @@ impl FieldReader {
     ///
     /// # Errors
     /// The file is invalid.
-    pub fn open(file: &Bytes, field: i64) -> Result<Option<Self>, Error> {
-        let mut reader = Self { current: None, chunks: VecDeque::new() };
+    pub fn open(file: &Bytes, field: i64, form: ListForm) -> Result<Option<Self>, Error> {
+        let mut reader = Self { form, current: None, chunks: VecDeque::new() };
         if Parquet::is_start(file) {
             let parquet = Parquet::read(file)?;
             let Some(position) = parquet.position_of(field) else { return Ok(None) };
@@ -58,7 +59,7 @@ impl FieldReader {
             None => {
                 let too_few = Error::binlog("a field has fewer rows than the others");
                 let (parquet, chunk, bytes) = self.chunks.pop_front().ok_or(too_few)?;
-                parquet.open_chunk(&chunk, bytes)?
+                parquet.open_chunk(&chunk, bytes, self.form)?
             }
         };
 

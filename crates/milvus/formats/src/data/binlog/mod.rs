@@ -22,6 +22,8 @@ pub use self::parquet::{Annotation, Chunk, ColumnType, Parquet};
 pub use chunk_reader::ChunkReader;
 pub use ends::Ends;
 pub use field_reader::FieldReader;
+pub use lists::ListForm;
+pub(crate) use lists::{ListType, append_value, join_elements, split_elements, take_value};
 pub use values::{Column, Physical, Values};
 pub(crate) use write::list_log;
 pub use write::{log, nullable_log, only};

@@ -13,7 +13,8 @@ use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaData, ParquetMetaD
 use parquet::schema::types::ColumnDescriptor;
 
 use super::chunk_reader::{ChunkReader, Content};
-use super::{Column, Physical};
+use super::lists::ListLevels;
+use super::{Column, ListForm, Physical};
 use crate::Error;
 use crate::limits::LOG_VALUES_MAX;
 
@@ -213,25 +214,22 @@ impl Parquet {
     /// # Errors
     /// As [`Parquet::read_column`].
     pub fn read_chunk(&self, chunk: &Chunk, bytes: Bytes) -> Result<Column, Error> {
-        self.open_chunk(chunk, bytes)?.read(usize::MAX)
+        self.open_chunk(chunk, bytes, ListForm::Joined)?.read(usize::MAX)
     }
 
-    /// Like [`Parquet::read_chunk`], for some rows at a time. In a column of lists, the value of a row is the bytes of
-    /// its items.
+    /// Like [`Parquet::read_chunk`], for some rows at a time. In a column of lists, the value of a row has this form.
     ///
     /// # Errors
     /// As [`Parquet::read_column`].
-    pub fn open_chunk(&self, chunk: &Chunk, bytes: Bytes) -> Result<ChunkReader, Error> {
+    pub fn open_chunk(&self, chunk: &Chunk, bytes: Bytes, form: ListForm) -> Result<ChunkReader, Error> {
         self.check_row_count()?;
         let metadata = self.metadata.row_group(chunk.row_group).column(chunk.column);
-        let content = match (self.columns[chunk.column].physical, metadata.column_descr()) {
-            (Some(physical), _) => Content::Values(physical),
-            (None, column) if column.max_rep_level() == 1 => {
-                let is_nullable =
-                    self.metadata.file_metadata().schema_descr().get_column_root(chunk.column).is_optional();
-                Content::Lists(super::lists::ListLevels { list: i16::from(is_nullable), item: column.max_def_level() })
+        let content = match self.columns[chunk.column].physical {
+            Some(physical) => Content::Values(physical),
+            None => {
+                let root = self.metadata.file_metadata().schema_descr().get_column_root(chunk.column);
+                Content::Lists(ListLevels::of(root).ok_or(UNSUPPORTED)?, form)
             }
-            (None, _) => return Err(UNSUPPORTED),
         };
         ChunkReader::open(metadata, content, (chunk.rows.end - chunk.rows.start) as usize, bytes)
     }

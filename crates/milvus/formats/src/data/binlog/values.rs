@@ -49,6 +49,20 @@ pub enum Values {
 }
 
 impl Values {
+    /// The reverse of [`Values::iter`]; `None` if a value has another length than this type.
+    pub(crate) fn collect(physical: Physical, values: &[&[u8]]) -> Option<Values> {
+        match physical.none() {
+            Values::Numbers(_) => {
+                let numbers = values.iter().map(|value| (*value).try_into().ok().map(i64::from_le_bytes));
+                numbers.collect::<Option<_>>().map(Values::Numbers)
+            }
+            Values::Texts(_) => Some(Values::Texts(values.iter().map(|value| value.to_vec()).collect())),
+            Values::Fixed(width, _) => {
+                values.iter().all(|value| value.len() == width).then(|| Values::Fixed(width, values.concat()))
+            }
+        }
+    }
+
     /// Number of values.
     pub fn len(&self) -> usize {
         match self {

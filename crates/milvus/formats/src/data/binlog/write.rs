@@ -7,15 +7,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parquet::basic::{ConvertedType, Repetition, Type as PhysicalType};
-use parquet::column::writer::{ColumnWriter, get_typed_column_writer_mut};
-use parquet::data_type::{ByteArray, FixedLenByteArray, FixedLenByteArrayType};
+use parquet::column::writer::ColumnWriter;
+use parquet::data_type::{ByteArray, FixedLenByteArray};
 use parquet::errors::{ParquetError, Result as ParquetResult};
 use parquet::file::metadata::KeyValue;
 use parquet::file::properties::{EnabledStatistics, WriterProperties};
 use parquet::file::writer::SerializedFileWriter;
-use parquet::schema::parser::parse_message_type;
 use parquet::schema::types::{Type, TypePtr};
 
+use super::lists::{ListLevels, ListType};
 use super::parquet::call_library;
 use super::{
     Descriptor, EventKind, HEADER_LEN, Log, MAGIC, MAGIC_LEN, POST_HEADERS_LEN, Parquet, Physical, TIMES_LEN, Values,
@@ -86,45 +86,28 @@ pub fn nullable_log(at: &Descriptor, physical: Physical, values: &Values, valid:
     wrap(at, EventKind::Insert, true, &encode(schema, None, values, Some(valid))?)
 }
 
-/// Creates an insert log in which each row is a list of vectors with `width` bytes each. `valid` is given for a nullable
-/// field, and says for each row whether it has one of `lists`.
+/// Creates an insert log in which each row is a list of [elements](super::ListForm::Elements). `valid` is given for a
+/// nullable field, and says for each row whether it has one of `lists`.
 pub(crate) fn list_log(
     at: &Descriptor,
-    width: usize,
+    list_type: &ListType,
     lists: &[Vec<u8>],
     valid: Option<&[bool]>,
 ) -> Result<Vec<u8>, Error> {
     let all_valid = vec![true; lists.len()];
     let rows = valid.unwrap_or(&all_valid);
-    let has_all_lists = rows.iter().filter(|is_valid| **is_valid).count() == lists.len();
-    if !has_all_lists || !lists.iter().all(|list| list.len().is_multiple_of(width)) {
+    if rows.iter().filter(|is_valid| **is_valid).count() != lists.len() {
         return Err(OTHER_TYPE);
     }
 
-    // A null has the definition level 0. The repeated group and the optional item each add one to that of an empty list.
-    let empty_level = i16::from(valid.is_some());
-    let mut definitions = Vec::new();
-    let mut repetitions = Vec::new();
-    let mut lens = lists.iter().map(|list| list.len() / width);
-    for is_valid in rows {
-        let len = if *is_valid { lens.next() } else { None };
-        for position in 0..len.unwrap_or(0).max(1) {
-            definitions.push(len.map_or(0, |len| if len == 0 { empty_level } else { empty_level + 2 }));
-            repetitions.push(i16::from(position > 0));
-        }
-    }
+    let mut lists = lists.iter().map(Vec::as_slice);
+    let levels = ListLevels { has_null_rows: valid.is_some(), nullable: list_type.nullable.clone() };
+    let items = levels.flatten(rows.iter().map(|is_valid| if *is_valid { lists.next() } else { None }))?;
+    let values = Values::collect(list_type.item, &items.values).ok_or(OTHER_TYPE)?;
 
-    let repetition = if valid.is_some() { "optional" } else { "required" };
-    let item = format!("optional fixed_len_byte_array({width}) item;");
-    let schema = format!("message schema {{ {repetition} group val (LIST) {{ repeated group list {{ {item} }} }} }}");
-    let schema = call_library(OTHER_TYPE, || parse_message_type(&schema))?;
-    let payload = encode_with(Arc::new(schema), None, |writer| {
-        let vectors = split_vectors(&lists.concat(), width);
-        get_typed_column_writer_mut::<FixedLenByteArrayType>(writer).write_batch(
-            &vectors,
-            Some(&definitions),
-            Some(&repetitions),
-        )
+    let schema = make_list_schema(list_type, valid.is_some())?;
+    let payload = encode_with(schema, None, |writer| {
+        write_values(writer, &values, Some(&items.definitions), Some(&items.repetitions))
     })?;
     wrap(at, EventKind::Insert, valid.is_some(), &payload)
 }
@@ -152,6 +135,33 @@ fn wrap(at: &Descriptor, kind: EventKind, is_nullable: bool, payload: &[u8]) -> 
 
 /// The schema of a Parquet file with the one column that Milvus expects.
 fn make_schema(physical: Physical, data_type: i32, repetition: Repetition) -> Result<TypePtr, Error> {
+    make_group("schema", None, make_leaf("val", physical, data_type, repetition)?)
+}
+
+/// Like [`make_schema`], for a column of lists.
+fn make_list_schema(list_type: &ListType, has_null_rows: bool) -> Result<TypePtr, Error> {
+    let repetition = |is_nullable: bool| if is_nullable { Repetition::OPTIONAL } else { Repetition::REQUIRED };
+    let (has_null_items, above) = list_type.nullable.split_last().ok_or(OTHER_TYPE)?;
+
+    let mut element = make_leaf("item", list_type.item, list_type.data_type, repetition(*has_null_items))?;
+    let lists = above.iter().rev().map(|is_nullable| ("item", *is_nullable));
+    for (name, is_nullable) in lists.chain([("val", has_null_rows)]) {
+        let repeated = make_group("list", Some((Repetition::REPEATED, ConvertedType::NONE)), element)?;
+        element = make_group(name, Some((repetition(is_nullable), ConvertedType::LIST)), repeated)?;
+    }
+    make_group("schema", None, element)
+}
+
+/// A group with one member. Only the root has no repetition.
+fn make_group(name: &str, kind: Option<(Repetition, ConvertedType)>, member: TypePtr) -> Result<TypePtr, Error> {
+    let mut group = Type::group_type_builder(name).with_fields(vec![member]);
+    if let Some((repetition, converted)) = kind {
+        group = group.with_repetition(repetition).with_converted_type(converted);
+    }
+    call_library(OTHER_TYPE, || Ok(Arc::new(group.build()?)))
+}
+
+fn make_leaf(name: &str, physical: Physical, data_type: i32, repetition: Repetition) -> Result<TypePtr, Error> {
     let (kind, width) = match physical {
         Physical::Bool => (PhysicalType::BOOLEAN, -1),
         Physical::Int32 => (PhysicalType::INT32, -1),
@@ -165,9 +175,8 @@ fn make_schema(physical: Physical, data_type: i32, repetition: Repetition) -> Re
     let converted = converted.map_or(ConvertedType::NONE, |(_, converted)| *converted);
 
     call_library(OTHER_TYPE, || {
-        let column = Type::primitive_type_builder("val", kind).with_length(width).with_repetition(repetition);
-        let column = column.with_converted_type(converted).build()?;
-        Ok(Arc::new(Type::group_type_builder("schema").with_fields(vec![Arc::new(column)]).build()?))
+        let column = Type::primitive_type_builder(name, kind).with_length(width).with_repetition(repetition);
+        Ok(Arc::new(column.with_converted_type(converted).build()?))
     })
 }
 
@@ -179,7 +188,7 @@ fn encode(
     valid: Option<&[bool]>,
 ) -> Result<Vec<u8>, Error> {
     let levels: Option<Vec<i16>> = valid.map(|valid| valid.iter().copied().map(i16::from).collect());
-    encode_with(schema, metadata, |writer| write_values(writer, values, levels.as_deref()))
+    encode_with(schema, metadata, |writer| write_values(writer, values, levels.as_deref(), None))
 }
 
 fn encode_with(
@@ -205,34 +214,39 @@ fn encode_with(
     })
 }
 
-fn write_values(writer: &mut ColumnWriter<'_>, values: &Values, levels: Option<&[i16]>) -> ParquetResult<usize> {
+fn write_values(
+    writer: &mut ColumnWriter<'_>,
+    values: &Values,
+    levels: Option<&[i16]>,
+    repetitions: Option<&[i16]>,
+) -> ParquetResult<usize> {
     fn split<T, const WIDTH: usize>(bytes: &[u8], from_bytes: fn([u8; WIDTH]) -> T) -> Vec<T> {
         bytes.as_chunks().0.iter().copied().map(from_bytes).collect()
     }
 
     match (writer, values) {
         (ColumnWriter::BoolColumnWriter(writer), Values::Fixed(1, bytes)) => {
-            writer.write_batch(&split(bytes, |[byte]| byte & 1 == 1), levels, None)
+            writer.write_batch(&split(bytes, |[byte]| byte & 1 == 1), levels, repetitions)
         }
         (ColumnWriter::Int32ColumnWriter(writer), Values::Fixed(4, bytes)) => {
-            writer.write_batch(&split(bytes, i32::from_le_bytes), levels, None)
+            writer.write_batch(&split(bytes, i32::from_le_bytes), levels, repetitions)
         }
         (ColumnWriter::Int64ColumnWriter(writer), Values::Numbers(numbers)) => {
-            writer.write_batch(numbers, levels, None)
+            writer.write_batch(numbers, levels, repetitions)
         }
         (ColumnWriter::FloatColumnWriter(writer), Values::Fixed(4, bytes)) => {
-            writer.write_batch(&split(bytes, f32::from_le_bytes), levels, None)
+            writer.write_batch(&split(bytes, f32::from_le_bytes), levels, repetitions)
         }
         (ColumnWriter::DoubleColumnWriter(writer), Values::Fixed(8, bytes)) => {
-            writer.write_batch(&split(bytes, f64::from_le_bytes), levels, None)
+            writer.write_batch(&split(bytes, f64::from_le_bytes), levels, repetitions)
         }
         (ColumnWriter::ByteArrayColumnWriter(writer), Values::Texts(texts)) => {
-            writer.write_batch(&texts.iter().cloned().map(ByteArray::from).collect::<Vec<_>>(), levels, None)
+            writer.write_batch(&texts.iter().cloned().map(ByteArray::from).collect::<Vec<_>>(), levels, repetitions)
         }
         (ColumnWriter::FixedLenByteArrayColumnWriter(writer), Values::Fixed(width, bytes))
             if writer.get_descriptor().type_length() as usize == *width =>
         {
-            writer.write_batch(&split_vectors(bytes, *width), levels, None)
+            writer.write_batch(&split_vectors(bytes, *width), levels, repetitions)
         }
         _ => Err(ParquetError::General("the values have another type".into())),
     }

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use crate::Error;
+use crate::data::binlog::take_value;
 use crate::data::logical::hidden_dynamic_field;
 use crate::data::logical::meta::{CollectionSchema, FieldSchema};
 use crate::data::salvage::PrimaryKey;
 use crate::data::salvage::schema::type_name;
-use crate::data::undo::{RowLayout, decode_floats, take_value};
+use crate::data::undo::{RowLayout, decode_floats};
 use crate::data::wal::columns::{COLUMNS_OF_INSERT, Column, GEOMETRY, TIMESTAMPTZ};
 use crate::data::wal::{Body, LogMessage, Rows};
 use crate::ids::{HybridTs, SegmentPath};
@@ -88,7 +89,14 @@ impl ComparedFields {
         columns.iter().for_each(|column| put_bytes(&mut payload, COLUMNS_OF_INSERT, column));
         let count = Column::of_field(self.key.key_field())?.count_values(&payload) as u64;
         let body = Body::Insert(Rows { path: SegmentPath::new(0, 0, 0), count });
-        let insert = LogMessage { time: HybridTs(0), body, payload: &payload, transaction: None, is_streaming: false };
+        let insert = LogMessage {
+            time: HybridTs(0),
+            body,
+            payload: &payload,
+            transaction: None,
+            is_streaming: false,
+            unknown_in_header: None,
+        };
 
         let values = self.read_insert(&insert, &Vec::from_iter(0..count));
         Ok(self.key.read_keys(&insert)?.into_iter().zip(values).collect())
@@ -108,7 +116,7 @@ impl ComparedField {
         let parse = |json| serde_json::from_slice::<serde_json::Value>(json).ok();
         match type_name(self.schema.data_type).as_str() {
             "JSON" => parse(archived).is_some_and(|value| Some(value) == parse(served)),
-            "Array" => unwrap_elements(archived) == unwrap_elements(served),
+            "Array" if !self.schema.has_listed_elements() => unwrap_elements(archived) == unwrap_elements(served),
             "FloatVector" => is_normalized(&decode_floats(archived), &decode_floats(served)),
             _ => false,
         }

@@ -28,10 +28,35 @@ use crate::limits::MANIFEST_TEXT_BYTES_MAX;
 use crate::metadata::references::named::{safe, written};
 
 /// Magic bytes of an Avro object container file.
-const CONTAINER: &[u8] = b"Obj\x01";
+pub(super) const CONTAINER: &[u8] = b"Obj\x01";
 /// Magic number of a bare record, which is followed by the format version.
 const BARE_MAGIC: i32 = 0x4D49_4C56;
 const BARE_VERSIONS: std::ops::RangeInclusive<i32> = 1..=5;
+/// The fields of all records in a manifest. Any other may name files, or say that rows do not count.
+const KNOWN_NAMES: [&str; 22] = [
+    "column_groups",
+    "columns",
+    "files",
+    "path",
+    "start_index",
+    "end_index",
+    "properties",
+    "metadata",
+    "format",
+    "delta_logs",
+    "type",
+    "num_entries",
+    "stats",
+    "paths",
+    "indexes",
+    "column_name",
+    "index_type",
+    "lob_files",
+    "field_id",
+    "total_rows",
+    "valid_rows",
+    "file_size_bytes",
+];
 
 #[derive(Deserialize)]
 struct Manifest<S> {
@@ -101,16 +126,43 @@ pub(super) fn locate(path: &str, listed: Listed, file: &str, at: &ObjectRoot) ->
 pub(super) fn read_record<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     // Prevents large allocations for corrupt lengths. This is a global setting; only the first call has an effect.
     max_allocation_bytes(MANIFEST_TEXT_BYTES_MAX);
-    let record = if bytes.starts_with(CONTAINER) { in_container(bytes)? } else { bare(bytes)? };
+    let record = if bytes.starts_with(CONTAINER) { read_container(bytes)?.1 } else { bare(bytes)? };
+    if let Some(name) = find_unknown_name(&record) {
+        return Err(Error::document(format!("this release does not know its field `{}`", name.escape_debug())));
+    }
     from_value::<T>(&record).map_err(Error::of_document)
 }
 
-fn in_container(bytes: &[u8]) -> Result<Value, Error> {
+/// The first field of a record, at any depth, that is not empty and has none of the known names.
+fn find_unknown_name(value: &Value) -> Option<&str> {
+    let is_empty = |value: &Value| match value {
+        Value::Null | Value::Boolean(false) | Value::Int(0) | Value::Long(0) => true,
+        Value::String(text) => text.is_empty(),
+        Value::Bytes(bytes) => bytes.is_empty(),
+        Value::Array(items) => items.is_empty(),
+        Value::Map(entries) => entries.is_empty(),
+        Value::Union(_, inner) => **inner == Value::Null,
+        _ => false,
+    };
+    match value {
+        Value::Record(fields) => fields.iter().find_map(|(name, value)| match KNOWN_NAMES.contains(&name.as_str()) {
+            true => find_unknown_name(value),
+            false => (!is_empty(value)).then_some(name.as_str()),
+        }),
+        Value::Array(items) => items.iter().find_map(find_unknown_name),
+        Value::Map(entries) => entries.values().find_map(find_unknown_name),
+        Value::Union(_, inner) => find_unknown_name(inner),
+        _ => None,
+    }
+}
+
+/// Decodes a container with one record.
+pub(super) fn read_container(bytes: &[u8]) -> Result<(Schema, Value), Error> {
     let mut records = Reader::new(bytes).map_err(Error::of_document)?;
     let manifest =
         records.next().ok_or_else(|| Error::document("the file contains no record"))?.map_err(Error::of_document)?;
     match records.next() {
-        None => Ok(manifest),
+        None => Ok((records.writer_schema().clone(), manifest)),
         Some(_) => Err(Error::document("the file contains more than one record")),
     }
 }

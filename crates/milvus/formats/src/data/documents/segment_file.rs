@@ -1,20 +1,23 @@
 //! The file that a snapshot contains for each segment: the paths of the segment's files and its number of rows.
 //!
-//! It is one bare Avro record, whose schema depends on the format version in the snapshot's JSON file.
+//! It is one Avro record. Up to the format version 5 in the snapshot's JSON file, the record is bare, and its schema depends
+//! on that version. Later ones are in a container with their schema.
 
 use apache_avro::types::Value;
 use apache_avro::util::max_allocation_bytes;
 use apache_avro::writer::datum::GenericDatumWriter;
-use apache_avro::{Schema, from_value};
+use apache_avro::{Schema, Writer, from_value};
+use prost::encoding::encode_varint;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::manifest::read_datum;
+use super::manifest::{CONTAINER, read_container, read_datum};
 use crate::Error;
 use crate::limits::MANIFEST_TEXT_BYTES_MAX;
 
 /// Supported format versions of a snapshot's JSON file; 0 means version 1.
-pub(crate) const FORMATS: std::ops::RangeInclusive<i32> = 0..=5;
+pub(crate) const FORMATS: std::ops::RangeInclusive<i32> = 0..=6;
+const FIRST_WITH_CONTAINER: i32 = 6;
 /// From this storage version on, rows, text and JSON indexes are listed by a manifest in the segment's folder.
 const WITH_MANIFEST: i64 = 3;
 /// The level of segments that contain only deletes.
@@ -25,6 +28,8 @@ const LEVEL_ZERO: i64 = 1;
 pub(crate) struct SegmentFile {
     schema: Schema,
     record: Value,
+    /// The marker between the blocks of a container.
+    marker: Option<[u8; 16]>,
     segment: Segment,
 }
 
@@ -77,16 +82,27 @@ impl SegmentFile {
         if !FORMATS.contains(&format) {
             return Err(Error::document(format!("snapshot format {format} is not supported")));
         }
-        let schema = Schema::parse(schema(format)).map_err(Error::of_document)?;
-        let record = read_datum(&schema, bytes)?;
+        let (schema, record, marker) = if format >= FIRST_WITH_CONTAINER {
+            let (schema, record) = read_container(bytes)?;
+            (schema, record, bytes.last_chunk().copied())
+        } else {
+            let schema = Schema::parse(schema(format)).map_err(Error::of_document)?;
+            let record = read_datum(&schema, bytes)?;
+            (schema, record, None)
+        };
         let segment = from_value::<Segment>(&record).map_err(Error::of_document)?;
-        Ok(SegmentFile { schema, record, segment })
+        Ok(SegmentFile { schema, record, marker, segment })
     }
 
     /// Number of rows, including deleted ones; 0 for an L0 segment.
     pub(crate) fn rows(&self) -> u64 {
-        let rows = if self.segment.segment_level == LEVEL_ZERO { 0 } else { self.segment.num_of_rows };
+        let rows = if self.is_level_zero() { 0 } else { self.segment.num_of_rows };
         u64::try_from(rows).unwrap_or_default()
+    }
+
+    /// Whether the segment has only deletes, which apply to other segments.
+    pub(crate) fn is_level_zero(&self) -> bool {
+        self.segment.segment_level == LEVEL_ZERO
     }
 
     /// Whether the rows are listed by a manifest in the segment's folder.
@@ -114,9 +130,31 @@ impl SegmentFile {
     /// The reason why the segment cannot be encoded.
     pub(crate) fn moved(mut self, place: &impl Fn(&str) -> Option<String>) -> Result<Vec<u8>, Error> {
         change(&mut self.record, false, place);
-        let writer = GenericDatumWriter::builder(&self.schema).build().map_err(Error::of_document)?;
-        writer.write_value_to_vec(self.record).map_err(Error::of_document)
+        let encoded = match self.marker {
+            Some(marker) => in_container(&self.schema, self.record, marker),
+            None => GenericDatumWriter::builder(&self.schema).build().and_then(|to| to.write_value_to_vec(self.record)),
+        };
+        encoded.map_err(Error::of_document)
     }
+}
+
+/// The header has its entries in a fixed order, so that a repeated restore writes the same bytes.
+fn in_container(schema: &Schema, record: Value, marker: [u8; 16]) -> apache_avro::AvroResult<Vec<u8>> {
+    let mut header = CONTAINER.to_vec();
+    let text = serde_json::to_vec(schema).unwrap_or_default();
+    let entries: [(&[u8], &[u8]); 2] = [(b"avro.codec", b"null"), (b"avro.schema", &text)];
+    // Avro doubles a positive number, and stores the result like protobuf.
+    encode_varint(2 * entries.len() as u64, &mut header);
+    for part in entries.into_iter().flat_map(|(name, value)| [name, value]) {
+        encode_varint(2 * part.len() as u64, &mut header);
+        header.extend(part);
+    }
+    header.push(0);
+    header.extend(marker);
+
+    let mut writer = Writer::append_to(schema, header, marker)?;
+    writer.append_value(record)?;
+    writer.into_inner()
 }
 
 /// Replaces all paths in a value.
@@ -128,6 +166,7 @@ fn change(value: &mut Value, is_path: bool, place: &impl Fn(&str) -> Option<Stri
             }
         }
         Value::Array(items) => items.iter_mut().for_each(|item| change(item, is_path, place)),
+        Value::Union(_, inner) => change(inner, is_path, place),
         Value::String(text) if is_path => *text = place(text).unwrap_or_else(|| std::mem::take(text)),
         _ => {}
     }

@@ -39,6 +39,8 @@ pub struct Bundle {
 pub struct ExportedSegment {
     /// Number of rows, including deleted ones.
     pub rows: u64,
+    /// Whether the segment has only deletes, which apply to other segments.
+    pub is_level_zero: bool,
     /// The segment's files, below the backup's folder.
     pub files: Vec<String>,
 }
@@ -122,7 +124,7 @@ impl Bundle {
     pub fn segment(&self, bytes: &[u8]) -> Result<ExportedSegment, Error> {
         let segment = SegmentFile::read(bytes, self.format)?;
         let files = segment.files().into_iter().map(|path| self.place(path)).collect::<Result<_, _>>()?;
-        Ok(ExportedSegment { rows: segment.rows(), files })
+        Ok(ExportedSegment { rows: segment.rows(), is_level_zero: segment.is_level_zero(), files })
     }
 
     /// Maps an original path, which is a URL or an object key, to the current one.

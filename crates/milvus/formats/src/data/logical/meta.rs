@@ -168,6 +168,14 @@ message! {
         functions: Vec<FunctionSchema>;
         /// Arrays of structs (2.6).
         struct_array_fields: Vec<StructArrayField>;
+        /// Counts the changes of the schema (2.6.5).
+        version: i32;
+        /// Where the rows of an external collection are (3.0); only written by Eyrie.
+        external_source: String;
+        /// Whether each row belongs to a namespace (3.0); only written by Eyrie.
+        enable_namespace: bool;
+        /// Milvus's other protobuf fields, encoded, in base64; only written by Eyrie.
+        "eyrie_unnamed" unnamed: String;
     }
 
     FieldSchema {
@@ -203,6 +211,12 @@ message! {
         is_function_output: bool;
         /// Encoded default value in base64; preferred.
         default_value_base64: String;
+        /// Whether the elements of an array may be null (3.0.6).
+        element_nullable: bool;
+        /// The encoded type of an array of arrays, in base64 (3.0.6).
+        type_schema: String;
+        /// Milvus's other protobuf fields, encoded, in base64; only written by Eyrie.
+        "eyrie_unnamed" unnamed: String;
     }
 
     /// A function that computes fields.
@@ -218,6 +232,8 @@ message! {
         output_field_ids: Vec<i64>;
         /// The parameters.
         params: Vec<KeyValue>;
+        /// Milvus's other protobuf fields, encoded, in base64; only written by Eyrie.
+        "eyrie_unnamed" unnamed: String;
     }
 
     StructArrayField {
@@ -230,6 +246,8 @@ message! {
         type_params: Vec<KeyValue>;
         /// Whether values may be null.
         nullable: bool;
+        /// Milvus's other protobuf fields, encoded, in base64; only written by Eyrie.
+        "eyrie_unnamed" unnamed: String;
     }
 
     IndexInfo {

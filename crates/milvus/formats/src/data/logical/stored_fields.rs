@@ -4,7 +4,7 @@ use super::completeness::list_unused_ids;
 use super::hidden_dynamic_field;
 use super::meta::{CollectionSchema, FieldSchema};
 use crate::Error;
-use crate::data::binlog::{self, Column, Descriptor, EventKind, Physical, Values};
+use crate::data::binlog::{self, Column, Descriptor, EventKind, ListType, Physical, Values, join_elements};
 use crate::data::salvage::schema::{ARRAY, DYNAMIC_NAME, INT64, ROW_ID_FIELD, TIME_FIELD};
 use crate::data::wal::columns::{self, ARRAY_OF_VECTORS, GEOMETRY, JSON, TIMESTAMPTZ, locate_values};
 
@@ -60,7 +60,7 @@ impl FieldSchema {
     /// The values have another type.
     pub fn encode_log(&self, at: &Descriptor, column: Column) -> Result<Vec<u8>, Error> {
         let at = Descriptor { field: self.field_id, data_type: self.data_type, ..*at };
-        if self.data_type == ARRAY_OF_VECTORS {
+        if self.data_type == ARRAY_OF_VECTORS || self.has_listed_elements() {
             return self.encode_lists(&at, &column);
         }
 
@@ -97,6 +97,11 @@ impl FieldSchema {
         Ok(Column { values: locate_values(self)?.0.none(), valid: vec![false; rows] })
     }
 
+    /// Whether this is a member of a struct that older rows may lack. Milvus's import gives them null elements.
+    pub fn may_be_added_member(&self) -> bool {
+        self.element_nullable && self.name.ends_with(']')
+    }
+
     /// Whether Milvus's import refuses or misreads a segment that was written before this field was added.
     pub fn is_required_by_import(&self, has_column_groups: bool) -> bool {
         let is_refused =
@@ -117,13 +122,18 @@ impl FieldSchema {
     }
 
     fn encode_lists(&self, at: &Descriptor, column: &Column) -> Result<Vec<u8>, Error> {
-        let element = FieldSchema { data_type: self.element_type, ..self.clone() };
-        let (Some(width), Values::Texts(lists)) = (element.vector_len(), &column.values) else {
-            return Err(OTHER_TYPE);
-        };
+        let Values::Texts(lists) = &column.values else { return Err(OTHER_TYPE) };
         let valid = (self.nullable || lists.len() < column.valid.len()).then_some(&column.valid[..]);
-        // Under the field's own type, Milvus demands Arrow's metadata in the file. Its import goes by the schema.
-        binlog::list_log(&Descriptor { data_type: ARRAY, ..*at }, width, lists, valid)
+        // Under the type of an array of vectors, Milvus demands Arrow's metadata in the file. Its import goes by the schema.
+        let at = Descriptor { data_type: ARRAY, ..*at };
+        if let Some(element_type) = self.read_element_type()? {
+            return binlog::list_log(&at, &element_type.to_list_type(), lists, valid);
+        }
+
+        let width = FieldSchema { data_type: self.element_type, ..self.clone() }.vector_len().ok_or(OTHER_TYPE)?;
+        let list_type = ListType { item: Physical::Fixed(width), data_type: self.element_type, nullable: vec![true] };
+        let lists: Vec<_> = lists.iter().map(|vectors| join_elements(vectors.chunks(width).map(Some))).collect();
+        binlog::list_log(&at, &list_type, &lists, valid)
     }
 
     /// Milvus 2.6.3 flushes a null geometry as an empty one.
@@ -153,7 +163,9 @@ mod tests {
     }
 
     fn reopen(field: &FieldSchema, column: Column) -> FieldReader {
-        FieldReader::open(&field.encode_log(&AT, column).unwrap().into(), field.field_id).unwrap().unwrap()
+        FieldReader::open(&field.encode_log(&AT, column).unwrap().into(), field.field_id, field.list_form())
+            .unwrap()
+            .unwrap()
     }
 
     #[test]

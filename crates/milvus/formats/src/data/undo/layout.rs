@@ -6,7 +6,7 @@
 //! The vectors that a model has computed may follow in the same form. Values are those of binlogs. Equal rows have equal bytes.
 
 use crate::Error;
-use crate::data::binlog;
+use crate::data::binlog::{self, ListForm, append_value, split_elements, take_value};
 use crate::data::logical::hidden_dynamic_field;
 use crate::data::logical::meta::{CollectionSchema, FieldSchema};
 use crate::data::long_texts::TEXT;
@@ -15,7 +15,6 @@ use crate::data::salvage::schema::type_name;
 use crate::data::wal::columns::{Column, GEOMETRY, decode_deleted_keys, invalid};
 use crate::data::wal::{Body, LogMessage};
 
-const NULL_LEN: u32 = u32::MAX;
 /// Vectors of one model for the same text differ by less than this share of their length.
 const MODEL_NOISE_MAX: f64 = 0.05;
 
@@ -39,8 +38,8 @@ pub(super) struct Field {
 }
 
 impl Field {
-    fn of(schema: &FieldSchema, parent: Option<String>) -> Result<Self, Error> {
-        let column = Column::of_field(schema)?;
+    fn of(collection: &CollectionSchema, schema: &FieldSchema, parent: Option<String>) -> Result<Self, Error> {
+        let column = Column::of_field_in(collection, schema)?;
         let default = match column.read_default() {
             Ok(Some(default)) => default.values.iter().next().map(|value| value.to_vec()),
             Ok(None) | Err(_) => None,
@@ -62,9 +61,9 @@ impl RowLayout {
 
         let mut key = None;
         let mut fields = Vec::new();
-        for (schema, parent) in plain.map(|field| (field, None)).chain(members) {
-            let field = Field::of(schema, parent.cloned())?;
-            if schema.is_primary_key { key = Some(field) } else { fields.push(field) }
+        for (field, parent) in plain.map(|field| (field, None)).chain(members) {
+            let field = Field::of(schema, field, parent.cloned())?;
+            if field.schema.is_primary_key { key = Some(field) } else { fields.push(field) }
         }
         let key = key.ok_or_else(|| invalid("the collection has no primary key"))?;
         Ok(Self { key, written_count: fields.len(), fields })
@@ -77,7 +76,7 @@ impl RowLayout {
     pub fn with_embeddings(schema: &CollectionSchema, are_accepted: bool) -> Result<Self, Error> {
         let mut layout = Self::of(schema)?;
         for field in schema.fields.iter().filter(|field| field.is_function_output && field.vector_len().is_some()) {
-            layout.fields.push(Field::of(field, None)?);
+            layout.fields.push(Field::of(schema, field, None)?);
         }
         if are_accepted {
             layout.written_count = layout.fields.len();
@@ -123,6 +122,11 @@ impl RowLayout {
         self.fields.iter().map(|field| field.schema.field_id)
     }
 
+    /// The form in which the field with this index is read, if it is stored as lists.
+    pub fn list_form(&self, index: usize) -> ListForm {
+        self.fields[index].schema.list_form()
+    }
+
     /// The IDs of those that are TEXT fields.
     pub fn text_field_ids(&self) -> impl Iterator<Item = i64> {
         self.fields.iter().filter(|field| field.schema.data_type == TEXT).map(|field| field.schema.field_id)
@@ -148,6 +152,7 @@ impl RowLayout {
     /// # Errors
     /// They cannot be read, for example because Milvus has encrypted the message.
     pub fn read_keys(&self, message: &LogMessage<'_>) -> Result<Vec<PrimaryKey>, Error> {
+        message.check_understood()?;
         let (keys, count) = match message.body {
             Body::Delete(rows) => (decode_deleted_keys(message), rows.count),
             Body::Insert(rows) => {
@@ -213,28 +218,24 @@ impl RowLayout {
     /// Every row must have this field, or the newest field of these rows was added after it.
     pub fn append_default(&self, index: usize, newest_field: i64, rows: &mut [Vec<u8>]) -> Result<(), Error> {
         let Field { schema, column, default, .. } = &self.fields[index];
+        if let Some(sibling) = column.sibling()
+            && let Some(position) = self.field_ids().take(index).position(|id| id == sibling.field_id)
+            && newest_field < schema.field_id
+        {
+            for row in rows {
+                let of_sibling = split_elements(row)?.get(position).copied().flatten();
+                let nulls = of_sibling.map(|value| sibling.imitate_with_nulls(value)).transpose()?;
+                append_value(row, nulls.as_deref());
+            }
+            return Ok(());
+        }
+
         if column.read_default()?.is_none() || newest_field > schema.field_id {
             return Err(invalid(format!("a segment is missing the field {}", schema.name)));
         }
         rows.iter_mut().for_each(|row| append_value(row, default.as_deref()));
         Ok(())
     }
-}
-
-/// Removes the next value from the rest of a row; `None` for a null.
-pub(crate) fn take_value<'r>(rest: &mut &'r [u8]) -> Result<Option<&'r [u8]>, Error> {
-    let cut = || invalid("a row has too few values");
-    let (len, after) = rest.split_first_chunk().ok_or_else(cut)?;
-    *rest = after;
-    match u32::from_le_bytes(*len) {
-        NULL_LEN => Ok(None),
-        len => rest.split_off(..len as usize).map(Some).ok_or_else(cut),
-    }
-}
-
-fn append_value(row: &mut Vec<u8>, value: Option<&[u8]>) {
-    row.extend(value.map_or(NULL_LEN, |value| value.len() as u32).to_le_bytes());
-    row.extend_from_slice(value.unwrap_or_default());
 }
 
 /// The components of a vector of floats.

@@ -14,7 +14,7 @@ mod request;
 pub use self::history::{Change, Effect, Fate, KeyHistory, Rules, Step, StoredRow, Undone};
 pub use self::key_range::read_key_range;
 pub use self::layout::RowLayout;
-pub(crate) use self::layout::{decode_floats, take_value};
+pub(crate) use self::layout::decode_floats;
 pub use self::request::{quote, select_keys};
 pub use super::wal::columns::decode_keys;
 use crate::broadcast::{Broadcast, BroadcastKind};

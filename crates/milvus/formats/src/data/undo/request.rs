@@ -3,15 +3,16 @@
 //! Field numbers are those of `schema.proto` in milvus-proto v3.0.0.
 
 use chrono::{DateTime, SecondsFormat};
-use prost::encoding::encode_varint;
 
-use super::layout::{Field, RowLayout, take_value};
+use super::layout::{Field, RowLayout};
 use crate::Error;
-use crate::data::binlog::Physical;
+use crate::data::binlog::{Physical, split_elements, take_value};
+use crate::data::logical::elements::{ElementType, put_mask};
 use crate::data::salvage::PrimaryKey;
 use crate::data::salvage::schema::type_name;
 use crate::data::wal::columns::{
-    ARRAY_OF_VECTORS, FLOAT_VECTORS, GEOMETRY, SCALARS, TIMESTAMPTZ, VALID_OF_COLUMN, VALUES, VECTORS, invalid,
+    ARRAY_OF_VECTORS, FLOAT_VECTORS, GEOMETRY, SCALARS, TIMESTAMPTZ, VALID_OF_COLUMN, VALID_OF_VECTORS, VALUES,
+    VECTORS, invalid, pack_values, read_integer,
 };
 use crate::metadata::wire::{put_bytes, put_number};
 
@@ -80,7 +81,11 @@ impl Field {
             TIMESTAMPTZ => (PATH_OF_TIMES, Some(present.clone().map(format_time).collect())),
             GEOMETRY => (PATH_OF_GEOMETRIES, Some(present.clone().map(format_geometry).collect())),
             ARRAY_OF_VECTORS => (self.column.path(), Some(present.clone().map(|one| self.wrap_vectors(one)).collect())),
-            _ => (self.column.path(), None),
+            _ => {
+                let encode =
+                    |element_type: &ElementType| present.clone().map(|one| element_type.encode_scalars(one)).collect();
+                (self.column.path(), self.column.element_type().map(encode))
+            }
         };
         let data = match converted.transpose()? {
             Some(texts) => self.encode_data(path, Physical::Text, &texts.iter().map(Vec::as_slice).collect::<Vec<_>>()),
@@ -93,8 +98,7 @@ impl Field {
         put_bytes(&mut column, path[0], &data);
         put_number(&mut column, IS_DYNAMIC, u64::from(schema.is_dynamic));
         if schema.nullable || !schema.encoded_default()?.is_empty() {
-            let valid: Vec<u8> = values.iter().map(|value| u8::from(value.is_some())).collect();
-            put_bytes(&mut column, VALID_OF_COLUMN, &valid);
+            put_mask(&mut column, VALID_OF_COLUMN, values);
         }
         Ok(column)
     }
@@ -102,7 +106,6 @@ impl Field {
     /// A `ScalarField` or a `VectorField`.
     fn encode_data(&self, path: &[u32], physical: Physical, values: &[&[u8]]) -> Vec<u8> {
         let mut data = Vec::new();
-        let mut array = Vec::new();
         let is_sparse = type_name(self.schema.data_type) == "SparseFloatVector";
         let dimension = if is_sparse { find_sparse_dimension(values) } else { self.dimension() };
         if path[0] == VECTORS {
@@ -113,13 +116,7 @@ impl Field {
             return data;
         };
 
-        match physical {
-            Physical::Text => values.iter().for_each(|value| put_bytes(&mut array, *number, value)),
-            Physical::Int32 | Physical::Int64 => put_bytes(&mut array, *number, &pack_integers(values)),
-            Physical::Bool | Physical::Float | Physical::Double | Physical::Fixed(_) => {
-                put_bytes(&mut array, *number, &values.concat());
-            }
-        }
+        let mut array = pack_values(physical, *number, values);
         let element_type = self.schema.element_type as u64;
         if is_sparse {
             put_number(&mut array, DIMENSION_OF_SPARSE, dimension);
@@ -134,7 +131,18 @@ impl Field {
     }
 
     /// The `VectorField` with the vectors of one row.
-    fn wrap_vectors(&self, vectors: &[u8]) -> Result<Vec<u8>, Error> {
+    fn wrap_vectors(&self, value: &[u8]) -> Result<Vec<u8>, Error> {
+        if !self.schema.element_nullable {
+            return self.wrap_present_vectors(value);
+        }
+        let elements = split_elements(value)?;
+        let mut encoded =
+            self.wrap_present_vectors(&elements.iter().flatten().copied().collect::<Vec<_>>().concat())?;
+        put_mask(&mut encoded, VALID_OF_VECTORS, &elements);
+        Ok(encoded)
+    }
+
+    fn wrap_present_vectors(&self, vectors: &[u8]) -> Result<Vec<u8>, Error> {
         let mut encoded = Vec::new();
         let mut floats = Vec::new();
         put_number(&mut encoded, DIMENSION, self.dimension());
@@ -177,17 +185,6 @@ fn encode_structs(name: &str, members: &[Vec<u8>]) -> Vec<u8> {
     put_bytes(&mut column, NAME_OF_COLUMN, name.as_bytes());
     put_bytes(&mut column, STRUCTS, &array);
     column
-}
-
-fn pack_integers(values: &[&[u8]]) -> Vec<u8> {
-    let mut packed = Vec::new();
-    values.iter().for_each(|value| encode_varint(read_integer(value).cast_unsigned(), &mut packed));
-    packed
-}
-
-fn read_integer(value: &[u8]) -> i64 {
-    let short = || value.try_into().map_or(0, |bytes| i64::from(i32::from_le_bytes(bytes)));
-    value.try_into().map_or_else(|_| short(), i64::from_le_bytes)
 }
 
 /// A sparse vector is pairs of an index and a float, by index.

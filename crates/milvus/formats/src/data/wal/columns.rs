@@ -4,15 +4,17 @@
 //! of `storage/payload_writer.go` in Milvus 2.4. The proxy has filled in default values and generated keys already.
 
 use prost::Message;
+use prost::encoding::encode_varint;
 
 use super::message::{FIELD_OF_COLUMN, LogMessage, TIMES};
 use crate::data::binlog::{self, Descriptor, EventKind, Physical, Values};
+use crate::data::logical::ElementType;
 use crate::data::logical::bm25::{self, TermField};
-use crate::data::logical::meta::{CollectionSchema, FieldSchema, KeyValue};
+use crate::data::logical::meta::{CollectionSchema, FieldSchema};
 use crate::data::long_texts::TEXT;
 use crate::data::salvage::schema::{ROW_ID_FIELD, TIME_FIELD, type_name};
 use crate::data::salvage::{PrimaryKey, format_delete};
-use crate::metadata::wire::{Content, fields, read_bytes, read_id, read_number, read_packed};
+use crate::metadata::wire::{Content, fields, put_bytes, read_bytes, read_id, read_number, read_packed};
 use crate::{Error, ErrorKind};
 
 const ROW_IDS_OF_INSERT: u32 = 11;
@@ -22,6 +24,9 @@ const NUMBERS_AND_TEXTS_OF_KEYS: [u32; 2] = [1, 2];
 pub(crate) const SCALARS: u32 = 3;
 pub(crate) const VECTORS: u32 = 4;
 pub(crate) const VALID_OF_COLUMN: u32 = 7;
+/// A `ScalarField` and a `VectorField` have the same for their rows, or in an array for its elements.
+pub(crate) const VALID_OF_SCALARS: u32 = 17;
+pub(crate) const VALID_OF_VECTORS: u32 = 9;
 pub(crate) const VALUES: u32 = 1;
 
 /// Milvus's numbers of data types.
@@ -46,6 +51,10 @@ pub(crate) struct Column {
     valid: Option<Vec<bool>>,
     /// The column's default value as a `ValueField`; empty without one.
     default: Vec<u8>,
+    /// For an array whose elements may be null or arrays.
+    element_type: Option<ElementType>,
+    /// For a member of a struct that older rows may lack, the oldest member.
+    sibling: Option<Box<Column>>,
 }
 
 /// The default value of a field. At most one is set.
@@ -92,7 +101,7 @@ impl Column {
         let term_fields = TermField::all_of(schema)?;
         let mut columns = Vec::new();
         for field in schema.list_stored_fields() {
-            let column = Self::of_field(&field)?;
+            let column = Self::of_field_in(schema, &field)?;
             let source = match term_fields.iter().find(|terms| terms.id == field.field_id) {
                 Some(terms) if terms.is_standard() => Source::Terms(terms.text_id),
                 Some(_) => Source::Deferred,
@@ -137,9 +146,25 @@ impl Column {
 
     /// The values that a message with this number of rows has for the field.
     pub(crate) fn read(&self, message: &LogMessage<'_>, rows: usize) -> Result<binlog::Column, Error> {
+        if let Some(sibling) = &self.sibling
+            && find_column(message.payload, self.schema.field_id).is_none()
+        {
+            let binlog::Column { values, valid } = sibling.read(message, rows)?;
+            let nulls = values.iter().map(|value| sibling.schema.imitate_with_nulls(&value));
+            return Ok(binlog::Column { values: Values::Texts(nulls.collect::<Result<_, _>>()?), valid });
+        }
+
         let (mut values, valid) = self.decode(message, rows)?;
-        if let (ARRAY_OF_VECTORS, Values::Texts(arrays)) = (self.schema.data_type, &mut values) {
-            arrays.iter_mut().for_each(|array| *array = unwrap_vectors(array));
+        if let Values::Texts(arrays) = &mut values {
+            match &self.element_type {
+                Some(element_type) => {
+                    *arrays = arrays.iter().map(|array| element_type.decode(array)).collect::<Result<_, _>>()?;
+                }
+                None if self.schema.data_type == ARRAY_OF_VECTORS => {
+                    arrays.iter_mut().for_each(|array| *array = unwrap_vectors(array));
+                }
+                None => {}
+            }
         }
 
         let count = values.len();
@@ -165,6 +190,16 @@ impl Column {
     pub(crate) fn count_values(&self, payload: &[u8]) -> usize {
         find_column(payload, self.schema.field_id)
             .map_or(0, |column| decode_column(self.physical, column, self.path()).len())
+    }
+
+    /// The type of its elements, if they may be null or arrays.
+    pub(crate) fn element_type(&self) -> Option<&ElementType> {
+        self.element_type.as_ref()
+    }
+
+    /// The member of the same struct by which older rows get their nulls.
+    pub(crate) fn sibling(&self) -> Option<&FieldSchema> {
+        self.sibling.as_ref().map(|sibling| &sibling.schema)
     }
 
     /// The type of its values.
@@ -198,7 +233,18 @@ impl Column {
     }
 
     fn new(schema: FieldSchema, physical: Physical, source: Source) -> Self {
-        Self { schema, physical, source, values: physical.none(), valid: None, default: Vec::new() }
+        let values = physical.none();
+        Self { schema, physical, source, values, valid: None, default: Vec::new(), element_type: None, sibling: None }
+    }
+
+    /// The empty column of a field or of a struct's member in this schema.
+    pub(crate) fn of_field_in(schema: &CollectionSchema, field: &FieldSchema) -> Result<Self, Error> {
+        let mut members = schema.struct_array_fields.iter().map(|array| &array.fields);
+        let members = members.find(|members| members.iter().any(|member| member.field_id == field.field_id));
+        let oldest = members.into_iter().flatten().min_by_key(|member| member.field_id);
+        let sibling = oldest.filter(|oldest| field.element_nullable && oldest.field_id < field.field_id);
+
+        Ok(Self { sibling: sibling.map(Self::of_field).transpose()?.map(Box::new), ..Self::of_field(field)? })
     }
 
     /// The empty column of a field.
@@ -210,7 +256,8 @@ impl Column {
             let default = ValueField { bytes: Some(b"{}".to_vec()), ..ValueField::default() }.encode_to_vec();
             return Ok(Self { valid: Some(Vec::new()), default, ..column });
         }
-        Ok(Self { valid: field.nullable.then(Vec::new), default: field.encoded_default()?, ..column })
+        let element_type = field.read_element_type()?;
+        Ok(Self { valid: field.nullable.then(Vec::new), default: field.encoded_default()?, element_type, ..column })
     }
 
     /// The values of a message, and whether each is valid, if it says so.
@@ -228,8 +275,7 @@ impl Column {
                 let Some(column) = find_column(payload, self.schema.field_id) else {
                     return self.fill_added_field(payload, rows);
                 };
-                let valid = read_packed(column, VALID_OF_COLUMN).map(|flag| flag != 0).collect();
-                return Ok((decode_column(self.physical, column, path), valid));
+                return Ok((decode_column(self.physical, column, path), decode_valid_rows(column)));
             }
         };
         Ok((values, Vec::new()))
@@ -307,15 +353,19 @@ pub(crate) fn locate_values(field: &FieldSchema) -> Result<(Physical, &'static [
     })
 }
 
-/// Whether the values of a field of this type can be converted.
-pub(crate) fn is_known_type(data_type: i32) -> bool {
-    let type_params = vec![KeyValue { key: "dim".into(), value: "8".into() }];
-    locate_values(&FieldSchema { data_type, type_params, ..FieldSchema::default() }).is_ok()
+/// Whether each row of a column has a value; empty if it does not say. The older of the two places counts first.
+fn decode_valid_rows(column: &[u8]) -> Vec<bool> {
+    let read = |message, number| read_packed(message, number).map(|flag| flag != 0).collect::<Vec<_>>();
+    let of_scalars = read_bytes(column, SCALARS).map(|scalars| read(scalars, VALID_OF_SCALARS));
+    let of_vectors = read_bytes(column, VECTORS).map(|vectors| read(vectors, VALID_OF_VECTORS));
+    let mut masks = std::iter::once(read(column, VALID_OF_COLUMN)).chain(of_scalars).chain(of_vectors);
+    masks.find(|valid| !valid.is_empty()).unwrap_or_default()
 }
 
 /// The bytes of the vectors in an encoded `VectorField`.
-fn unwrap_vectors(encoded: &[u8]) -> Vec<u8> {
+pub(crate) fn unwrap_vectors(encoded: &[u8]) -> Vec<u8> {
     let parts = fields(encoded).flatten().map(|field| match field.content {
+        _ if field.number == VALID_OF_VECTORS => Vec::new(),
         Content::Bytes(floats) if field.number == FLOAT_VECTORS => read_bytes(floats, 1).collect::<Vec<_>>().concat(),
         Content::Bytes(bytes) => bytes.to_vec(),
         Content::Number(_) | Content::Fixed => Vec::new(),
@@ -342,7 +392,7 @@ pub(super) fn find_column(payload: &[u8], field: i64) -> Option<&[u8]> {
 }
 
 /// The values at a path of field numbers in a column.
-fn decode_column(physical: Physical, column: &[u8], path: &[u32]) -> Values {
+pub(crate) fn decode_column(physical: Physical, column: &[u8], path: &[u32]) -> Values {
     let (last, above) = path.split_last().unwrap_or((&VALUES, &[]));
     let array = above.iter().fold(column, |message, number| read_bytes(message, *number).next().unwrap_or_default());
     decode_values(physical, array, *last)
@@ -370,6 +420,29 @@ fn decode_values(physical: Physical, message: &[u8], number: u32) -> Values {
         Physical::Fixed(width) => bytes(width),
         Physical::Text => Values::Texts(read_bytes(message, number).map(<[u8]>::to_vec).collect()),
     }
+}
+
+/// The reverse of [`decode_values`]: a message with these values in a repeated field.
+pub(crate) fn pack_values(physical: Physical, number: u32, values: &[&[u8]]) -> Vec<u8> {
+    let mut message = Vec::new();
+    match physical {
+        Physical::Text => values.iter().for_each(|value| put_bytes(&mut message, number, value)),
+        Physical::Int32 | Physical::Int64 => {
+            let mut packed = Vec::new();
+            values.iter().for_each(|value| encode_varint(read_integer(value).cast_unsigned(), &mut packed));
+            put_bytes(&mut message, number, &packed);
+        }
+        Physical::Bool | Physical::Float | Physical::Double | Physical::Fixed(_) => {
+            put_bytes(&mut message, number, &values.concat());
+        }
+    }
+    message
+}
+
+/// An integer of four or eight bytes.
+pub(crate) fn read_integer(value: &[u8]) -> i64 {
+    let short = || value.try_into().map_or(0, |bytes| i64::from(i32::from_le_bytes(bytes)));
+    value.try_into().map_or_else(|_| short(), i64::from_le_bytes)
 }
 
 /// The keys of a delete.

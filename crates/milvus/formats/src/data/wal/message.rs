@@ -4,10 +4,12 @@
 
 use prost::encoding::{bytes, uint64};
 
-use super::columns::COLUMNS_OF_INSERT;
+use super::columns::{COLUMNS_OF_INSERT, invalid};
 use super::streaming::{self, Properties};
-use crate::ids::{FieldId, HybridTs, SegmentPath};
+use crate::ids::{CollectionId, FieldId, HybridTs, SegmentPath};
+use crate::known::{UnknownField, find_unknown};
 use crate::metadata::wire::{fields, read_bytes, read_id, read_number, read_packed};
+use crate::{Doubt, Error};
 
 const BASE: u32 = 1;
 const TYPE_OF_BASE: u32 = 1;
@@ -40,6 +42,8 @@ pub struct LogMessage<'m> {
     pub transaction: Option<Transaction>,
     /// Whether the streaming service has written it.
     pub is_streaming: bool,
+    /// The first unknown field in the header of an insert or a delete.
+    pub unknown_in_header: Option<UnknownField>,
 }
 
 /// A transaction of the streaming service.
@@ -97,11 +101,34 @@ pub struct NewSegment {
 impl<'m> LogMessage<'m> {
     /// Reads a message of any release.
     pub fn decode(properties: &Properties, payload: &'m [u8]) -> Self {
-        let plain = |(time, body)| Self { time: HybridTs(time), body, payload, transaction: None, is_streaming: false };
+        let plain = |(time, body)| Self {
+            time: HybridTs(time),
+            body,
+            payload,
+            transaction: None,
+            is_streaming: false,
+            unknown_in_header: None,
+        };
         if streaming::is_own(properties) {
             return streaming::decode(properties, payload).unwrap_or(plain((0, Body::Unreadable)));
         }
         plain(of_request(payload))
+    }
+
+    /// The collection of an insert or a delete, and why its rows may not be what this release reads in it.
+    pub fn find_doubt(&self) -> Option<(CollectionId, Doubt)> {
+        let (rows, request_type) = match self.body {
+            Body::Insert(rows) => (rows, "msg.InsertRequest"),
+            Body::Delete(rows) => (rows, "msg.DeleteRequest"),
+            _ => return None,
+        };
+        let unknown = self.unknown_in_header.or_else(|| find_unknown(request_type, self.payload))?;
+        Some((rows.path.collection, Doubt::Field(unknown)))
+    }
+
+    /// Fails if there is such a doubt.
+    pub(crate) fn check_understood(&self) -> Result<(), Error> {
+        self.find_doubt().map_or(Ok(()), |(_, doubt)| Err(invalid(doubt.to_sentence())))
     }
 
     /// The fields for which an insert has columns.

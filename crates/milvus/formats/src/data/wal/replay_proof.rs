@@ -134,7 +134,14 @@ mod tests {
             let time = HybridTs::from_unix_ms(at_ms);
             let body = if at_ms == INSERT { Body::Insert(Rows { path: PATH, count: 200 }) } else { Body::Tick };
             let payload = if at_ms == CLOSING_TICK { LogMessage::encode_closing_tick(time) } else { Vec::new() };
-            scan.push(&LogMessage { time, body, payload: &payload, transaction: None, is_streaming: false });
+            scan.push(&LogMessage {
+                time,
+                body,
+                payload: &payload,
+                transaction: None,
+                is_streaming: false,
+                unknown_in_header: None,
+            });
         }
 
         let mut stored = StoredSegments::default();

@@ -88,7 +88,8 @@ impl SegmentBuilder {
         }
 
         let key = (path, channel.to_owned(), matches!(message.body, Body::Delete(_)));
-        let mut logs = match self.append(&key, message, usize::try_from(rows.count).unwrap_or(usize::MAX)) {
+        let count = usize::try_from(rows.count).unwrap_or(usize::MAX);
+        let mut logs = match message.check_understood().and_then(|()| self.append(&key, message, count)) {
             Ok(buffered_len) if buffered_len >= SEGMENT_BUFFER_LEN_MAX => self.flush(&key),
             Ok(_) => Vec::new(),
             Err(fault) => self.fail(path.collection, fault),

@@ -11,6 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use super::message::{PARTITION, count_deletes};
 use super::{Body, LogMessage, NewSegment, Rows, Transaction};
 use crate::ids::{HybridTs, SegmentPath};
+use crate::known::find_unknown;
 use crate::metadata::queue::QueueKind;
 use crate::metadata::wire::{read_bytes, read_id, read_number};
 
@@ -66,15 +67,15 @@ pub(super) fn is_own(properties: &Properties) -> bool {
 pub(super) fn decode<'m>(properties: &Properties, payload: &'m [u8]) -> Option<LogMessage<'m>> {
     let time = HybridTs(u64::from_str_radix(properties.get(TIME)?, 36).ok()?);
     let payload = if properties.contains_key(CIPHER) { &[] } else { payload };
-    let header = || STANDARD.decode(properties.get(HEADER)?).ok();
+    let header = properties.get(HEADER).and_then(|text| STANDARD.decode(text).ok());
 
     let body = match properties.get(TYPE)?.parse().ok()? {
         // Each chunk has the properties of its whole message, but only a part of its payload.
         _ if is_chunk(properties) => Body::Unknown,
         TICK => Body::Tick,
-        INSERT => Body::Insert(read_insert(&header()?)?),
-        DELETE => Body::Delete(read_delete(&header()?, payload)),
-        NEW_SEGMENT => Body::NewSegment(read_new_segment(&header()?)),
+        INSERT => Body::Insert(read_insert(header.as_ref()?)?),
+        DELETE => Body::Delete(read_delete(header.as_ref()?, payload)),
+        NEW_SEGMENT => Body::NewSegment(read_new_segment(header.as_ref()?)),
         BEGIN => Body::Begin,
         COMMIT => Body::Commit,
         ROLLBACK => Body::Rollback,
@@ -87,7 +88,12 @@ pub(super) fn decode<'m>(properties: &Properties, payload: &'m [u8]) -> Option<L
         Some(text) => Some(read_transaction(&STANDARD.decode(text).ok()?)),
         None => None,
     };
-    Some(LogMessage { time, body, payload, transaction, is_streaming: true })
+    let unknown_in_header = match body {
+        Body::Insert(_) => find_unknown("messages.InsertMessageHeader", header.as_ref()?),
+        Body::Delete(_) => find_unknown("messages.DeleteMessageHeader", header.as_ref()?),
+        _ => None,
+    };
+    Some(LogMessage { time, body, payload, transaction, is_streaming: true, unknown_in_header })
 }
 
 fn is_chunk(properties: &Properties) -> bool {

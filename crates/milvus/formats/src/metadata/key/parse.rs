@@ -1,6 +1,6 @@
 //! Parsing of keys, relative to the prefix of their part.
 
-use super::{AliasPlace, Key, LogKind, SnapshotWork, WalKey};
+use super::{AliasPlace, ImportWork, Key, LogKind, SnapshotWork, WalKey};
 use crate::ids::{
     BuildId, CollectionId, DatabaseId, FieldId, HybridTs, IndexId, PartitionId, SegmentPath, TaskId,
     canonical_number as n,
@@ -85,6 +85,11 @@ fn data_coord(parts: &[&str]) -> Option<Key> {
     {
         return Some(Key::SnapshotWork(work, task(id)?));
     }
+    if let [work, id] = parts
+        && let Some(work) = ImportWork::ALL.into_iter().find(|one| one.in_keys() == *work)
+    {
+        return Some(Key::ImportWork(work, task(id)?));
+    }
     Some(match parts {
         ["s", c, p, s] => Key::Segment(segment(c, p, s)?),
         ["channel-cp", channel] => Key::ChannelCheckpoint(text(channel)),
@@ -93,6 +98,7 @@ fn data_coord(parts: &[&str]) -> Option<Key> {
         ["import-task", id] => Key::ImportTask(task(id)?),
         ["preimport-task", id] => Key::PreImportTask(task(id)?),
         ["compaction-task", kind, trigger, plan] => Key::CompactionTask(text(kind), task(trigger)?, task(plan)?),
+        ["export-snapshot-task", job, id] => Key::ExportTask(task(job)?, task(id)?),
         ["snapshot", c, id] => Key::Snapshot(CollectionId(n(c)?), n(id)?),
         [first, ..] if first.starts_with("file_resource") => Key::OtherFileResource(parts.join("/")),
         ["analyze-task", id] => Key::AnalyzeTask(task(id)?),

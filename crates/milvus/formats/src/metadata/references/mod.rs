@@ -31,10 +31,13 @@ use self::documents::Documents;
 use self::referrer::Referrer;
 pub use self::replaced::DroppedInUse;
 use self::replaced::Lineage;
+pub(crate) use self::values::STORAGE_VERSIONS;
 use crate::data::documents::Holds;
 use crate::data::object::{ObjectClass, ObjectName, ObjectRoot};
 use crate::ids::{BuildId, CollectionId, IndexId, SegmentPath};
+use crate::known::UnknownField;
 use crate::limits::KEYS_PER_PAGE;
+use crate::metadata::doubt::find_unknown_field;
 use crate::metadata::key::{Key, UnknownKey};
 use crate::metadata::layout::{is_known, version_in};
 use crate::metadata::rebuild::is_derived;
@@ -138,6 +141,13 @@ pub enum UnparsedKey {
     /// A value with the path of an object that cannot be archived: it is invalid, or outside of Milvus's folder.
     #[error(transparent)]
     Path(BadValue),
+    /// A value with a field that may name objects.
+    #[error("the value of `{key}` has the unknown {field}")]
+    Field {
+        /// The key without its prefix.
+        key: String,
+        field: UnknownField,
+    },
     /// A document that is not valid.
     #[error("{path} cannot be read: {what}. It lists the objects of a segment or snapshot")]
     Document {
@@ -234,7 +244,7 @@ impl References {
         let had_manifest = self.has_manifest(&key);
         let named = match self.read(&key, value) {
             Ok(named) => {
-                self.unparsed_keys.remove(raw);
+                self.note_unknown_field(raw, &key, value);
                 named
             }
             Err(unparsed) => {
@@ -258,6 +268,14 @@ impl References {
         }
         change.again = same.iter().filter_map(|name| self.get(name)).collect();
         change
+    }
+
+    /// An unknown field beside the known files of a segment, an index or a snapshot may name further files.
+    fn note_unknown_field(&mut self, raw: &[u8], key: &Key, value: &[u8]) {
+        match values::names_objects(key).then(|| find_unknown_field(key, value)).flatten() {
+            Some(field) => self.unparsed_keys.insert(raw.to_vec(), UnparsedKey::Field { key: key.to_string(), field }),
+            None => self.unparsed_keys.remove(raw),
+        };
     }
 
     /// Applies the deletion of a key.

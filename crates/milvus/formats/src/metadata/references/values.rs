@@ -8,7 +8,7 @@ use crate::metadata::key::Key;
 use crate::metadata::value::{SNAPSHOT_COMMITTED, SegmentState, Value, bad};
 
 /// Supported storage versions of segments.
-const STORAGE_VERSIONS: std::ops::RangeInclusive<i64> = 0..=3;
+pub(crate) const STORAGE_VERSIONS: std::ops::RangeInclusive<i64> = 0..=3;
 
 impl References {
     /// The objects referenced by a value; also records the state on which other keys' objects depend.
@@ -115,7 +115,7 @@ impl References {
     }
 }
 
-fn names_objects(key: &Key) -> bool {
+pub(super) fn names_objects(key: &Key) -> bool {
     matches!(
         key,
         Key::Segment(_)

@@ -5,30 +5,38 @@
 //! | running | removed; failed, if a kept queue may have its commit | dropped |
 //! | uncommitted | waits for a commit by the user | stay hidden |
 //! | committed | has all its shards, so that Milvus completes it | visible, with the time of the commit |
+//!
+//! The imports of a doubted collection stay as they are: their segments may be named where this release does not look.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use prost::Message;
+
 use super::{Options, Queue};
-use crate::Error;
 use crate::ids::{HybridTs, SegmentId, SegmentPath, TaskId};
 use crate::metadata::catalog::Catalog;
 use crate::metadata::imports::{COMMITTING, Import, ImportStage, STATE_OF_JOB, fail_job};
 use crate::metadata::key::Key;
 use crate::metadata::layout::{Generation, Layout};
-use crate::metadata::wire::{put_bytes, read_bytes, read_number, remove_fields, set_number};
+use crate::metadata::wire::{put_bytes, read_bytes, read_number, remove_fields, retain_bytes, set_number};
+use crate::{Error, proto};
 
 const CHANNELS_OF_JOB: u32 = 6;
 const TIMEOUT_OF_JOB: u32 = 8;
+const OPTIONS_OF_JOB: u32 = 15;
 const COMMITTED_CHANNELS_OF_JOB: u32 = 19;
 const AUTO_COMMIT_OF_JOB: u32 = 20;
 const CHANNEL_OF_SEGMENT: u32 = 4;
 const IS_IMPORTING_OF_SEGMENT: u32 = 17;
 const COMMIT_TIME_OF_SEGMENT: u32 = 36;
+const AUTO_COMMIT_OPTION: &str = "auto_commit";
 
 /// The imports of one Milvus, each in the stage that it is restored in.
 #[derive(Clone, Debug)]
 pub(super) struct RestoredImports {
     imports: BTreeMap<TaskId, Import>,
+    /// The jobs that are not among them.
+    doubted: BTreeSet<TaskId>,
     /// Whether the release that gets the keys knows commits.
     has_commits: bool,
     is_queue_kept: bool,
@@ -38,6 +46,8 @@ pub(super) struct RestoredImports {
 impl RestoredImports {
     pub(super) fn new(layout: &Layout, catalog: &Catalog, options: &Options) -> Self {
         let mut imports = catalog.imports.clone();
+        let doubted = imports.extract_if(.., |_, import| catalog.doubts.of(import.collection_id).is_some());
+        let doubted = doubted.map(|(job, _)| job).collect();
         let is_committable = |import: &Import| import.stage != ImportStage::Running;
         let is_new_release = layout.generation >= Generation::V3_0 || imports.values().any(is_committable);
         let has_commits = is_new_release && !options.downgrade;
@@ -51,7 +61,7 @@ impl RestoredImports {
         }
 
         let clock = HybridTs::from_unix_ms(catalog.clock_ms.unwrap_or(0));
-        Self { imports, has_commits, is_queue_kept: options.queue == Queue::Kept, clock }
+        Self { imports, doubted, has_commits, is_queue_kept: options.queue == Queue::Kept, clock }
     }
 
     /// The imports whose stage is wanted.
@@ -64,6 +74,11 @@ impl RestoredImports {
     pub(super) fn list_lost_segments(&self) -> BTreeSet<SegmentId> {
         let running = self.imports.values().filter(|import| import.stage == ImportStage::Running);
         running.flat_map(|import| &import.segments).copied().collect()
+    }
+
+    /// Whether a job and its tasks stay as they are.
+    pub(super) fn is_doubted(&self, job: TaskId) -> bool {
+        self.doubted.contains(&job)
     }
 
     /// Whether the key of a job is removed.
@@ -91,7 +106,7 @@ impl RestoredImports {
         match import.stage {
             ImportStage::Running => fail_job(value, self.clock),
             // The point in time lacks its rows, and may have been chosen for that reason.
-            ImportStage::Uncommitted => set_number(&without_timeout()?, AUTO_COMMIT_OF_JOB, 0),
+            ImportStage::Uncommitted => turn_off_auto_commit(&without_timeout()?),
             ImportStage::Committed(_) => {
                 let job = set_number(&without_timeout()?, STATE_OF_JOB, COMMITTING as u64)?;
                 let mut job = remove_fields(&job, &[COMMITTED_CHANNELS_OF_JOB])?.unwrap_or(job);
@@ -114,4 +129,15 @@ impl RestoredImports {
         let visible = set_number(value, IS_IMPORTING_OF_SEGMENT, 0)?;
         set_number(&visible, COMMIT_TIME_OF_SEGMENT, commit.time_in(channel).0).map(Some)
     }
+}
+
+/// Since 3.0.6, Milvus derives the field from the options at each start.
+fn turn_off_auto_commit(job: &[u8]) -> Result<Vec<u8>, Error> {
+    let is_other =
+        |option: &[u8]| !proto::KeyValuePair::decode(option).is_ok_and(|pair| pair.key == AUTO_COMMIT_OPTION);
+    let mut job = retain_bytes(job, OPTIONS_OF_JOB, &is_other)?;
+
+    let option = proto::KeyValuePair { key: AUTO_COMMIT_OPTION.into(), value: "false".into() };
+    put_bytes(&mut job, OPTIONS_OF_JOB, &option.encode_to_vec());
+    set_number(&job, AUTO_COMMIT_OF_JOB, 0)
 }

@@ -30,7 +30,7 @@ use crate::data::object::{ObjectRoot, is_full_stats_path};
 use crate::ids::{CollectionId, SegmentId, SegmentPath, TaskId};
 use crate::metadata::catalog::{Catalog, is_import_task_open};
 use crate::metadata::consistency::KeysToRemove;
-use crate::metadata::imports::ImportCommit;
+use crate::metadata::imports::{ImportCommit, JOB_OF_TASK};
 use crate::metadata::key::{Key, WalKey};
 use crate::metadata::layout::Layout;
 use crate::metadata::queue::QueueKind;
@@ -40,7 +40,7 @@ use crate::metadata::snapshot_jobs::JobCleanup;
 use crate::metadata::value::{
     BadValue, FILE_RESOURCE, SNAPSHOT_COMMITTED, STATE_OF_SEGMENT, SegmentState, TOMBSTONE, bad, message,
 };
-use crate::metadata::wire::{edit_all, edit_bytes, remove_fields, set_number};
+use crate::metadata::wire::{edit_all, edit_bytes, read_id, remove_fields, set_number};
 use crate::proto;
 
 /// Options of the transform.
@@ -153,7 +153,8 @@ impl Transform {
         let ends = catalog.segments.iter().filter(|(path, segment)| {
             let unfinished = segment.state == SegmentState::Importing || imported.contains(&path.segment);
             let of_queue = queue::is_in_queue_alone(segment) && options.queue != Queue::Kept;
-            segment.is_live() && (unfinished || of_queue) && !options.replayed.contains(path)
+            let is_understood = catalog.doubts.of(path.collection).is_none();
+            segment.is_live() && (unfinished || of_queue) && is_understood && !options.replayed.contains(path)
         });
         let ends: BTreeSet<SegmentPath> = ends.map(|(path, _)| path).collect();
         let orphans = catalog
@@ -246,7 +247,9 @@ impl Transform {
             // These keys override Milvus's files and variables, and would connect it to the source.
             Key::Config(name) if self.options.beside_source && is_connection(name) => Some(ChangeReason::Connection),
             _ if self.snapshot_jobs.removes(key) => Some(ChangeReason::SnapshotWork),
-            Key::SnapshotWork(..) if self.options.downgrade => Some(ChangeReason::SnapshotUnknown),
+            Key::SnapshotWork(..) | Key::ExportTask(..) if self.options.downgrade => {
+                Some(ChangeReason::SnapshotUnknown)
+            }
             Key::Snapshot(..) => {
                 let snapshot: proto::SnapshotInfo = message(key, value)?;
                 // A snapshot's key without its files would block Milvus's garbage collection.
@@ -266,12 +269,14 @@ impl Transform {
             Key::ImportTask(_) => {
                 // Milvus 2.6.3 can complete a job that still has a task. If that fails, it drops the imported rows.
                 let task: proto::ImportTask = message(key, value)?;
-                let is_unfinished = self.imports.omits_tasks(TaskId(task.job_id)) || is_import_task_open(task.state);
+                let is_open = is_import_task_open(task.state) && !self.imports.is_doubted(TaskId(task.job_id));
+                let is_unfinished = self.imports.omits_tasks(TaskId(task.job_id)) || is_open;
                 is_unfinished.then_some(ChangeReason::Import)
             }
-            Key::PreImportTask(_) => {
-                let task: proto::PreImportTask = message(key, value)?;
-                self.imports.omits_tasks(TaskId(task.job_id)).then_some(ChangeReason::Import)
+            // An older release would keep these keys for good.
+            Key::ImportWork(..) if self.options.downgrade => Some(ChangeReason::Import),
+            Key::PreImportTask(_) | Key::ImportWork(..) => {
+                self.imports.omits_tasks(TaskId(read_id(value, JOB_OF_TASK))).then_some(ChangeReason::Import)
             }
             Key::CompactionTask(_, _, plan) if self.compactions.contains(plan) => Some(ChangeReason::Compaction),
             Key::Woodpecker(rest) if queue::is_woodpecker_lease(rest) => Some(ChangeReason::Session),

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eyrie_api::milvus as pb;
 use eyrie_api::milvus_log::FieldIndex;
 use eyrie_milvus_client::schema;
 use eyrie_milvus_formats::catalog::DEFAULT_DATABASE;
@@ -10,7 +9,8 @@ use eyrie_milvus_formats::grants::{Grant, StoredGrants};
 use eyrie_milvus_formats::ids::{CollectionId, DatabaseId, PartitionId, TaskId};
 use eyrie_milvus_formats::imports::{Import, ImportKeys};
 use eyrie_milvus_formats::logical::meta::{
-    CollectionBackup, CollectionSchema, DatabaseBackup, IndexInfo, KeyValue, PartitionBackup, SegmentBackup,
+    CollectionBackup, CollectionSchema, DatabaseBackup, FieldSchema, FunctionSchema, IndexInfo, KeyValue,
+    PartitionBackup, SegmentBackup, StructArrayField,
 };
 use eyrie_milvus_formats::logical::stored_segments::{STORAGE_WITH_MANIFEST, StoredSegments};
 use eyrie_milvus_formats::logical::{CollectionName, find_max_field_id};
@@ -27,6 +27,8 @@ use crate::{Error, ErrorKind, Result};
 const CREATED: i32 = 0;
 /// The property of a database whose binlogs are encrypted by Milvus.
 const ENCRYPTION_ZONE: &str = "cipher.ezID";
+/// The parameter with which Milvus marks a member that was added to a struct. It refuses that mark in a request.
+const ADDED_MEMBER: &str = "__struct_sub_field_added__";
 
 /// The keys of one Milvus, by collection.
 #[derive(Debug, Default)]
@@ -56,10 +58,10 @@ pub struct ArchivedCollection {
 }
 
 /// The value of a collection's key, with every field of its schema.
-#[derive(Clone, PartialEq, Message)]
+#[derive(Message)]
 struct StoredSchema {
-    #[prost(message, optional, tag = "2")]
-    schema: Option<pb::CollectionSchema>,
+    #[prost(bytes, tag = "2")]
+    schema: Vec<u8>,
 }
 
 /// The value of the key of a loaded collection.
@@ -82,7 +84,7 @@ struct StoredReplica {
 #[derive(Default)]
 struct Parts {
     info: proto::CollectionInfo,
-    schema: pb::CollectionSchema,
+    schema: CollectionSchema,
     partitions: BTreeMap<i64, String>,
     indexes: Vec<FieldIndex>,
     aliases: BTreeSet<String>,
@@ -234,7 +236,7 @@ impl Parts {
     fn take(&mut self, key: &Key, value: &[u8]) -> Result<(), Box<dyn std::error::Error>> {
         match (key, Value::decode(key, value)?) {
             (_, Value::Collection(info)) => {
-                let mut schema = StoredSchema::decode(value)?.schema.unwrap_or_default();
+                let mut schema = CollectionSchema::decode(&StoredSchema::decode(value)?.schema)?;
                 schema.fields.append(&mut self.schema.fields);
                 schema.functions.append(&mut self.schema.functions);
                 schema.struct_array_fields.append(&mut self.schema.struct_array_fields);
@@ -242,9 +244,9 @@ impl Parts {
                 self.schema = schema;
                 self.info = info;
             }
-            (Key::Field(..), _) => self.schema.fields.push(Message::decode(value)?),
-            (Key::StructField(..), _) => self.schema.struct_array_fields.push(Message::decode(value)?),
-            (Key::Function(..), _) => self.schema.functions.push(Message::decode(value)?),
+            (Key::Field(..), _) => self.schema.fields.push(FieldSchema::decode(value)?),
+            (Key::StructField(..), _) => self.schema.struct_array_fields.push(StructArrayField::decode(value)?),
+            (Key::Function(..), _) => self.schema.functions.push(FunctionSchema::decode(value)?),
             (Key::FieldIndex(..), _) => self.indexes.push(Message::decode(value)?),
             (Key::Partition(_, id), Value::Partition(partition)) if partition.state == CREATED => {
                 self.partitions.insert(id.0, partition.partition_name);
@@ -337,7 +339,7 @@ impl ArchivedCollection {
 
 /// The schema as Milvus's API returns it: without system fields, and with the plain names of fields in structs.
 /// It has the dynamic field only if the other IDs do not imply that of this field.
-fn user_schema(mut stored: pb::CollectionSchema, max_field_id: i64) -> CollectionSchema {
+fn user_schema(mut stored: CollectionSchema, max_field_id: i64) -> CollectionSchema {
     let dynamic_id = stored.fields.iter().filter(|field| field.is_dynamic).map(|field| field.field_id).max();
     stored.enable_dynamic_field |= dynamic_id.is_some();
     stored.fields.retain(|field| field.field_id >= FIELD_FIRST && !field.is_dynamic);
@@ -355,13 +357,13 @@ fn user_schema(mut stored: pb::CollectionSchema, max_field_id: i64) -> Collectio
         if let Some((_, plain)) = field.name.strip_suffix(']').and_then(|name| name.split_once('[')) {
             field.name = plain.to_owned();
         }
+        field.type_params.retain(|pair| pair.key != ADDED_MEMBER);
     }
 
-    let mut described = schema::schema(stored);
-    if let Some(id) = dynamic_id.filter(|id| described.is_dynamic_id_ambiguous(max_field_id.max(*id))) {
-        described.set_dynamic_field(id);
+    if let Some(id) = dynamic_id.filter(|id| stored.is_dynamic_id_ambiguous(max_field_id.max(*id))) {
+        stored.set_dynamic_field(id);
     }
-    described
+    stored
 }
 
 /// The name by which an index names a field. Only the dynamic field is not in the schema.
@@ -383,13 +385,26 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_member_that_was_added_to_a_struct_is_described_like_the_others() {
+        let parameter = |key: &str| KeyValue { key: key.into(), value: "8".into() };
+        let type_params = vec![parameter("max_length"), parameter(ADDED_MEMBER)];
+        let fields = vec![FieldSchema { name: "clips[lang]".into(), type_params, ..FieldSchema::default() }];
+        let struct_array_fields = vec![StructArrayField { fields, ..StructArrayField::default() }];
+
+        let schema = user_schema(CollectionSchema { struct_array_fields, ..CollectionSchema::default() }, 0);
+
+        let member = &schema.struct_array_fields[0].fields[0];
+        assert_eq!((member.name.as_str(), &member.type_params[..]), ("lang", &[parameter("max_length")][..]));
+    }
+
+    #[test]
     fn the_dynamic_field_keeps_its_id_after_the_drop_of_another_field() {
         for (id, max_field_id, field_count) in [(101, 101, 1), (102, 0, 2), (101, 102, 2)] {
-            let key = pb::FieldSchema { field_id: 100, ..pb::FieldSchema::default() };
-            let dynamic = pb::FieldSchema { field_id: id, is_dynamic: true, ..pb::FieldSchema::default() };
+            let key = FieldSchema { field_id: 100, ..FieldSchema::default() };
+            let dynamic = FieldSchema { field_id: id, is_dynamic: true, ..FieldSchema::default() };
 
             let schema =
-                user_schema(pb::CollectionSchema { fields: vec![key, dynamic], ..Default::default() }, max_field_id);
+                user_schema(CollectionSchema { fields: vec![key, dynamic], ..Default::default() }, max_field_id);
 
             let stored = schema.list_stored_fields().into_iter().find(|field| field.is_dynamic).unwrap();
             assert_eq!((stored.field_id, schema.fields.len()), (id, field_count));

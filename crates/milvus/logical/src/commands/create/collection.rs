@@ -63,11 +63,11 @@ impl Run<'_> {
     /// Reads everything except the rows.
     async fn describe(&self, name: &CollectionName) -> Result<CollectionBackup> {
         let described = self.milvus.collection(name).await?;
-        let nothing = || {
-            Error::new(ErrorKind::Refused, format!("Milvus returned no schema for {name}"))
-                .advise("run the same command again")
-        };
-        let schema = described.schema.ok_or_else(nothing)?;
+        let mut schema = schema::read(&described)?;
+        if described.schema.is_empty() {
+            let what = format!("Milvus returned no schema for {name}");
+            return Err(Error::new(ErrorKind::Refused, what).advise("run the same command again"));
+        }
         if !schema.external_source.is_empty() {
             let what = format!("{name} is an external collection: its rows are not stored in Milvus");
             return Err(Error::new(ErrorKind::Unsupported, what).advise("exclude it with --filter"));
@@ -79,7 +79,6 @@ impl Run<'_> {
         }
 
         let indexes = self.milvus.indexes(name).await?;
-        let mut schema = schema::schema(schema);
         let properties = schema::pairs(described.properties);
         // A backup for a standby reads the field from etcd.
         let needs_dynamic_id = !self.is_export && !self.options.for_standby;

@@ -11,11 +11,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use eyrie_api::client::{Address, CallError, Client, Config, Repeat, User, prefix_end};
-use eyrie_api::milvus::FieldSchema;
 use eyrie_api::milvus_log::FieldIndex;
 use eyrie_api::pb::RangeRequest;
 use eyrie_milvus_client::schema;
-use eyrie_milvus_formats::logical::meta::{BackupInfo, CollectionBackup, IndexInfo};
+use eyrie_milvus_formats::logical::meta::{BackupInfo, CollectionBackup, FieldSchema, IndexInfo};
 use eyrie_milvus_formats::proto::SegmentInfo;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_tls::{Tls, TlsFiles};
@@ -127,7 +126,7 @@ impl IndexExtra {
         }
         let values = self.all(&format!("root-coord/fields/{}/", collection.collection_id)).await?;
         let fields = values.iter().filter_map(|value| FieldSchema::decode(value.as_ref()).ok());
-        let Some(field) = fields.into_iter().find(|field| field.is_dynamic).map(schema::field) else { return Ok(()) };
+        let Some(field) = fields.into_iter().find(|field| field.is_dynamic) else { return Ok(()) };
         let later = schema.fields.iter().position(|other| other.field_id > field.field_id);
         schema.fields.insert(later.unwrap_or(schema.fields.len()), field);
         Ok(())

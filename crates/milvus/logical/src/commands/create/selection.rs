@@ -75,7 +75,7 @@ const EXTERNAL_COLLECTIONS: Version = Version(3, 0, 0);
 
 async fn is_external(milvus: &Milvus, name: &CollectionName) -> Result<bool> {
     match milvus.collection(name).await {
-        Ok(described) => Ok(described.schema.is_some_and(|schema| !schema.external_source.is_empty())),
+        Ok(described) => Ok(!eyrie_milvus_client::schema::read(&described)?.external_source.is_empty()),
         // Dropped since it was listed; the backup of the collection reports it.
         Err(failure) if failure.kind == ErrorKind::NotFound => Ok(false),
         Err(failure) => Err(failure),

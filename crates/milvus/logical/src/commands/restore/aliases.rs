@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_milvus_client::{Milvus, request};
+use eyrie_milvus_client::{Milvus, request, schema};
 use eyrie_milvus_formats::logical::CollectionName;
 
 use super::Run;
@@ -79,7 +79,7 @@ impl Run<'_> {
             return Ok(Assignment::Done);
         }
 
-        let owner = owner.schema.unwrap_or_default().name;
+        let owner = schema::read(&owner)?.name;
         Ok(Assignment::Declined(if owner == alias {
             format!("the alias {alias} was not assigned to {target}: a collection has this name")
         } else {
@@ -94,7 +94,7 @@ pub(super) async fn check_name_is_free(milvus: &Milvus, name: &CollectionName) -
     let Ok(owner) = milvus.collection(name).await else { return Ok(()) };
 
     // The response's own `collection_name` repeats the request in Milvus 2.6.
-    let owner = owner.schema.unwrap_or_default().name;
+    let owner = schema::read(&owner)?.name;
     if owner == name.name {
         let what = format!("{name} exists, but Milvus does not list it for the user in milvus.user");
         let next = "restore under another name, or grant the user privileges on this collection";

@@ -153,7 +153,7 @@ impl Run<'_> {
     pub(super) async fn same_schema(&self, item: &Item) -> Result<i64> {
         let target = &item.target;
         let described = self.milvus.collection(target).await?;
-        let found = schema::schema(described.schema.unwrap_or_default());
+        let found = schema::read(&described)?;
         match schema::difference(item.schema()?, &found) {
             None => Ok(described.collection_id),
             Some(difference) => Err(Error::new(

@@ -91,7 +91,7 @@ impl Run<'_> {
     /// dropped. Under a wrong ID, its import would skip the values without an error.
     async fn describe_target(&self, item: &Item, dynamic_id_in_backup: Option<i64>) -> Result<CollectionSchema> {
         let described = self.milvus.collection(&item.target).await?;
-        let mut target = schema::schema(described.schema.unwrap_or_default());
+        let mut target = schema::read(&described)?;
         let Some(mut id) = dynamic_id_in_backup else { return Ok(target) };
 
         if described.collection_id != item.collection.collection_id {
@@ -167,6 +167,8 @@ impl SegmentWriter<'_> {
         for (field, source_id) in &self.conversion.fields {
             match source_id {
                 Some(id) if found.contains(id) => {}
+                _ if field.may_be_added_member()
+                    && source_id.is_none_or(|id| found.iter().all(|older| *older < id)) => {}
                 // Only the newest fields can have been added after the segment was written.
                 Some(id) if found.iter().any(|newer| newer > id) => {
                     return Err(self.describe_damage(format!("the field {} is missing", field.name)));
@@ -182,7 +184,8 @@ impl SegmentWriter<'_> {
         let mut found = Vec::new();
         for (field, source_id) in &self.conversion.fields {
             if let Some(id) = *source_id
-                && let Some(mut reader) = FieldReader::open(file, id).map_err(|cause| self.describe_damage(cause))?
+                && let Some(mut reader) =
+                    FieldReader::open(file, id, field.list_form()).map_err(|cause| self.describe_damage(cause))?
             {
                 self.write_field(field, rows, &mut |count| reader.read(count)).await?;
                 found.push(id);

@@ -4,8 +4,8 @@ use eyrie_api::milvus as pb;
 use eyrie_milvus_client::{Version, request, schema};
 use eyrie_milvus_formats::broadcast::TRUNCATING;
 use eyrie_milvus_formats::logical::MAX_FIELD_ID;
+use eyrie_milvus_formats::logical::meta::CollectionSchema;
 use eyrie_milvus_formats::snapshot_jobs::PRESERVE_FIELD_IDS;
-use prost::Message;
 
 use super::import::REST_IMPORTS;
 use super::left_to_do::LeftToDo;
@@ -26,7 +26,7 @@ impl Run<'_> {
     pub(super) async fn create(&self, item: &Item) -> Result<i64> {
         let target = &item.target;
         self.reporter.step(format!("{target}: creating the collection"));
-        let mut made = schema::schema_back(item.schema()?, &target.name)?;
+        let mut made = schema::for_creation(item.schema()?, &target.name);
         let later = schema::fields_added_later(&mut made);
         made.properties.retain(|pair| !OF_ORIGINAL.contains(&pair.key.as_str()));
 
@@ -40,7 +40,8 @@ impl Run<'_> {
         }
 
         for field in later {
-            let request = request!(target, AddCollectionFieldRequest { schema: field.encode_to_vec() });
+            let schema = field.encode().map_err(schema::refuse_encoding)?;
+            let request = request!(target, AddCollectionFieldRequest { schema });
             self.milvus.add_collection_field(request).await?;
         }
         self.same_schema(item).await
@@ -76,7 +77,7 @@ impl Run<'_> {
     async fn request_creation(
         &self,
         item: &Item,
-        schema: &pb::CollectionSchema,
+        schema: &CollectionSchema,
         mut properties: Vec<pb::KeyValuePair>,
     ) -> Result<()> {
         // Imported rows have the outputs of functions already, so no model has to be reachable.
@@ -87,7 +88,7 @@ impl Run<'_> {
 
         let by_key = schema.fields.iter().any(|field| field.is_partition_key);
         let request = pb::CreateCollectionRequest {
-            schema: schema.encode_to_vec(),
+            schema: schema.encode().map_err(schema::refuse_encoding)?,
             shards_num: item.collection.shards_num,
             consistency_level: item.collection.consistency_level,
             num_partitions: if by_key { item.collection.partition_backups.len() as i64 } else { 0 },

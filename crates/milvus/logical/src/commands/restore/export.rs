@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use eyrie_api::milvus as pb;
 use eyrie_milvus_client::limits::MILVUS_POLL;
 use eyrie_milvus_client::{Milvus, request};
+use eyrie_milvus_formats::ReleaseFault;
 use eyrie_milvus_formats::logical::CollectionName;
 use eyrie_milvus_formats::logical::meta::{BackupInfo, FORMAT_SNAPSHOT};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::progress::Reporter;
 use tokio::time::Instant;
 
 use super::changes::unwanted;
@@ -30,10 +30,12 @@ const FAILED: i32 = 4;
 const ALL: i64 = 0;
 
 /// The rows of an exported collection.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(super) struct ExportedRows {
-    /// The number of exported rows, including deleted ones.
-    count: u64,
+    /// The number of exported rows, including deleted ones; `None` if a segment's file cannot be read.
+    count: Option<u64>,
+    /// Why no count can show that the restored rows are right.
+    pub(super) doubt: Option<String>,
     /// Whether a compaction can remove some: deleted or expired ones.
     may_shrink: bool,
 }
@@ -72,14 +74,14 @@ pub(super) fn check(milvus: &Milvus, settings: &Settings, info: &BackupInfo, opt
     Ok(())
 }
 
-/// Checks that all files of the exports exist; returns the row counts, as far as they are known.
+/// Checks that all files of the exports exist; returns what is known of their rows, by their targets.
 ///
 /// # Errors
 /// Files are missing, or a different number of shards was requested.
 pub(super) async fn complete(
+    milvus: &Milvus,
     folder: &Bucket,
     items: &[Item],
-    reporter: &Reporter,
 ) -> Result<BTreeMap<CollectionName, ExportedRows>> {
     let mut rows = BTreeMap::new();
     for item in items {
@@ -98,11 +100,17 @@ pub(super) async fn complete(
         };
         let export = as_exported.snapshot_backup.as_ref().ok_or_else(none)?;
         let found = Exported::read(folder, export).await?.whole(&item.source)?;
-        found.unread.iter().for_each(|why| reporter.warn(format!("{}: {why}", item.source)));
-        if let Some(count) = found.rows {
-            let may_shrink = found.has_deletes() || rows_expire(item);
-            rows.insert(item.target.clone(), ExportedRows { count, may_shrink });
-        }
+        let may_shrink = found.has_deletes() || rows_expire(item);
+        let may_lose_deletes =
+            found.has_level_zero && ReleaseFault::LosesSnapshotDeletes.may_affect_version(milvus.version_text());
+        let of_release = may_lose_deletes.then(|| {
+            format!(
+                "Milvus {} can bring deleted rows back while it restores this format, which is corrected in 3.0.8",
+                milvus.version_text()
+            )
+        });
+        let doubt = found.unread.into_iter().next().or(of_release);
+        rows.insert(item.target.clone(), ExportedRows { count: found.rows, may_shrink, doubt });
     }
     Ok(rows)
 }
@@ -154,12 +162,12 @@ impl Run<'_> {
             Err(failure) if matches!(failure.kind, ErrorKind::Unsupported | ErrorKind::Refused) => {
                 self.reporter.warn(format!("{target}: cannot count the rows: {}", failure.line()));
                 journal.change(|head| head.is_bounded = true).await?;
-                return Ok(self.exported_rows.get(item.final_name()).map_or(0, |rows| rows.count));
+                return Ok(self.exported_rows.get(item.final_name()).and_then(|rows| rows.count).unwrap_or(0));
             }
             Err(failure) => return Err(failure),
         };
         match self.exported_rows.get(item.final_name()) {
-            Some(ExportedRows { count: rows, may_shrink: true }) if (1..*rows).contains(&found) => {
+            Some(ExportedRows { count: Some(rows), may_shrink: true, .. }) if (1..*rows).contains(&found) => {
                 self.reporter.warn(format!(
                     "Milvus counts {found} rows in {target}, but {rows} were exported, including deleted and expired \
                      rows; a compaction may have removed the deleted and expired rows"
@@ -167,7 +175,7 @@ impl Run<'_> {
                 journal.change(|head| head.is_bounded = true).await?;
                 Ok(found)
             }
-            Some(ExportedRows { count: rows, .. }) if *rows != found => {
+            Some(ExportedRows { count: Some(rows), .. }) if *rows != found => {
                 let what = format!("Milvus counts {found} rows in {target}, but {rows} were exported");
                 journal.change(|head| head.wrong = Some(what.clone())).await?;
                 let next = "do not use this collection: restore again with --drop_exist_collection; if the error \
@@ -191,6 +199,7 @@ impl Run<'_> {
         journal.begin(Head::new(self.milvus.place(), target, String::new(), self.options.wanted())).await?;
         journal.hand(&[ALL], None, None).await?;
         let source = External::of(&self.settings.storage, &self.settings.backup, name)?;
+        let source = source.copying_from(&self.settings.backup);
         let export = item.collection.snapshot_backup.as_ref().ok_or_else(|| self.no_backup())?;
         let request = pb::RestoreExternalSnapshotRequest {
             db_name: target.database.clone(),

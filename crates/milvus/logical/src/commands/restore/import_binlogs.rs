@@ -48,8 +48,8 @@ impl<'r> Filling<'r> {
         let mut left = LeftToDo::default();
         self.run.complete_properties(self.item, &mut left).await?;
         left.0.iter().for_each(|step| self.run.reporter.warn(format!("left to do: {step}")));
-        let created = self.run.milvus.collection(&self.item.target).await?.schema;
-        Ok(schema::schema(created.unwrap_or_default()).list_stored_fields())
+        let created = self.run.milvus.collection(&self.item.target).await?;
+        Ok(schema::read(&created)?.list_stored_fields())
     }
 
     /// Imports one folder of insert logs, given as Milvus addresses it; returns the number of imported rows.

@@ -13,11 +13,13 @@
 
 mod aliases;
 mod changes;
+mod cleanup;
 mod collection;
 mod conversion;
 mod counts;
 mod creation;
 mod deletes;
+mod doubt;
 mod dynamic_id;
 mod export;
 mod import;
@@ -28,10 +30,12 @@ mod integrity;
 mod known;
 mod left_to_do;
 mod load;
+mod method;
 mod new_times;
 pub mod plan;
 mod replace;
 mod rest;
+mod resume;
 mod row_selection;
 mod rows;
 pub mod staged;
@@ -54,12 +58,15 @@ use futures::StreamExt;
 use tokio::sync::Semaphore;
 
 pub use self::changes::{Changes, Single, Without};
+pub use self::cleanup::clean_up;
 pub(crate) use self::deletes::L0Deletes;
 pub(crate) use self::import::COMMITS_IMPORTS;
 use self::integrity::Folders;
 pub(crate) use self::known::check_unconverted;
 pub use self::load::LoadSettings;
+pub use self::method::{RequestedMethod, SNAPSHOT_SOURCES, STRATEGIES, refuse_l0_compaction};
 pub use self::plan::{Action, Item, Options};
+pub use self::resume::{Resumption, find_unfinished};
 pub(crate) use self::rows::{in_words, sum};
 use crate::clients::Clients;
 use crate::config::Settings;
@@ -67,6 +74,7 @@ use crate::limits::RESTORE_LOGS_READ;
 pub use crate::repository::journal::Unfinished;
 use crate::repository::journal::{self, Journal};
 pub(crate) use crate::repository::journal::{forget_all, unfinished};
+pub use crate::repository::saved_restore::TaskId;
 use crate::repository::store::{Backup, Store};
 use crate::{Error, ErrorKind, Result};
 
@@ -203,13 +211,18 @@ pub async fn restore(
         known::check_encrypted(milvus, settings, &items)?;
         integrity::check_replacements(store, name, &backup, &items, reporter).await?;
     }
-    let exported_rows = export::complete(&source, &items, reporter).await?;
+    let exported_rows = export::complete(milvus, &source, &items).await?;
     check_rbac(name, &backup, options)?;
+    if options.use_auto_index && items.iter().any(|item| item.as_exported.is_some()) {
+        reporter.warn("--use_auto_index has no effect: Milvus restores a snapshot with its own indexes");
+    }
 
     let origin = Origin::Backup(name, backup.manifest.as_ref());
     let mut run = Run { journals, exported_rows, ..Run::new(clients, settings, options, origin, source, reporter) };
+    items.iter().try_for_each(|item| run.refuse_doubtful_replacement(item))?;
     run.in_place &= folders == Folders::OnlyBinlogs;
     run.identify_dynamic_fields(&mut items).await?;
+    resume::begin(milvus, &run.source, &items, options).await?;
     databases(milvus, &backup, &items).await?;
     for item in &items {
         let bytes = u64::try_from(item.collection.size).unwrap_or_default();
@@ -219,7 +232,8 @@ pub async fn restore(
     let items = &items;
     let all = futures::stream::iter(0..items.len()).map(|n| async move {
         let item: &Item = &items[n];
-        (item.target.clone(), run.collection(item).await.and_then(|(rows, left)| left.check(rows)))
+        let restored = run.collection(item).await;
+        (item.target.clone(), restored.and_then(|(rows, left)| run.check_certain(item, rows).and(left.check(rows))))
     });
     let all: Vec<_> = all.buffered(settings.concurrency.restore_collections).collect().await;
     let mut restored = Restored { is_export: items.iter().any(|one| one.as_exported.is_some()), ..Restored::default() };
@@ -247,6 +261,7 @@ pub async fn restore(
 
     // If a collection failed, keep the journals: they let the next run skip completed collections.
     if restored.failed.is_empty() && !options.keep_journal {
+        resume::end(&run.source, options).await?;
         for journal in run.journals.values() {
             journal.forget().await?;
         }
@@ -322,6 +337,7 @@ async fn decided(
         return Err(Error::new(ErrorKind::NotFound, what)
             .advise("create the collections first, or omit --skip_create_collection"));
     }
+    resume::keep_progress(milvus, folder, &mut items, &journals, options).await?;
     Ok((items, journals))
 }
 

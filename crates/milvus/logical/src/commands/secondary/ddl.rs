@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_api::{milvus as pb, milvus_log as log};
+use eyrie_api::milvus_log as log;
 use eyrie_milvus_client::schema;
 use eyrie_milvus_formats::logical::is_load_wanted;
 use eyrie_milvus_formats::logical::meta::{
-    CollectionBackup, CollectionSchema, DatabaseBackup, IndexInfo, PartitionBackup, RbacMeta,
+    CollectionBackup, CollectionSchema, DatabaseBackup, FieldSchema, IndexInfo, KeyValue, PartitionBackup, RbacMeta,
 };
 
 use super::message::{Broadcast, MessageType};
@@ -65,24 +65,24 @@ impl Source<'_> {
     /// A default value can't be read.
     pub(super) fn create(&self, tick: u64) -> Result<Broadcast> {
         let collection = self.collection;
-        let mut schema = self.schema()?;
-        for pair in schema::pairs_back(&collection.properties) {
+        let mut schema = self.schema();
+        for pair in collection.properties.iter().cloned() {
             if !schema.properties.iter().any(|known| known.key == pair.key) {
                 schema.properties.push(pair);
             }
         }
         let level = usize::try_from(collection.consistency_level).ok().and_then(|n| CONSISTENCY_LEVELS.get(n));
         schema.properties.retain(|pair| pair.key != CONSISTENCY_LEVEL);
-        schema.properties.push(pb::KeyValuePair {
+        schema.properties.push(KeyValue {
             key: CONSISTENCY_LEVEL.to_owned(),
             value: (*level.unwrap_or(&CONSISTENCY_LEVELS[2])).to_owned(),
         });
-        schema.fields.extend(SYSTEM_FIELDS.map(|(field_id, name, description)| pb::FieldSchema {
+        schema.fields.extend(SYSTEM_FIELDS.map(|(field_id, name, description)| FieldSchema {
             field_id,
             name: name.to_owned(),
             description: description.to_owned(),
             data_type: INT64,
-            ..pb::FieldSchema::default()
+            ..FieldSchema::default()
         }));
         let header = log::CreateCollectionHeader {
             collection_id: collection.collection_id,
@@ -100,7 +100,7 @@ impl Source<'_> {
             physical_channel_names: collection.physical_channel_names.clone(),
             partition_ids: self.partition_ids(),
             partition_names: collection.partition_backups.iter().map(name).collect(),
-            collection_schema: Some(schema),
+            collection_schema: schema.encode().map_err(schema::refuse_encoding)?,
         };
         let channels = self.collection.virtual_channel_names.iter().cloned().chain(self.control());
         Ok(Broadcast::new(MessageType::CreateCollection, &header, &body, channels))
@@ -155,7 +155,7 @@ impl Source<'_> {
             partition_ids: vec![import.partition],
             options: import.options.clone(),
             files: files.collect(),
-            schema: Some(self.schema()?),
+            schema: self.schema().encode().map_err(schema::refuse_encoding)?,
             job_id: import.job,
         };
         Ok(Broadcast::new(MessageType::Import, &(), &body, self.collection.virtual_channel_names.clone()))
@@ -193,15 +193,17 @@ impl Source<'_> {
     }
 
     /// The schema with field ids and, if dynamic fields are enabled, the hidden field that stores them.
-    fn schema(&self) -> Result<pb::CollectionSchema> {
-        let Some(schema) = &self.collection.schema else { return Ok(pb::CollectionSchema::default()) };
-        let mut made = schema::schema_back(schema, &self.collection.collection_name)?;
+    fn schema(&self) -> CollectionSchema {
+        let Some(schema) = &self.collection.schema else { return CollectionSchema::default() };
+        let mut made = schema::for_creation(schema, &self.collection.collection_name);
+        // The source's inserts name this version, and a standby with another one rejects them.
+        made.version = schema.version;
         for field in schema.fields.iter().filter(|field| field.is_dynamic) {
-            let later = |other: &pb::FieldSchema| other.field_id > field.field_id;
+            let later = |other: &FieldSchema| other.field_id > field.field_id;
             let place = made.fields.iter().position(later).unwrap_or(made.fields.len());
-            made.fields.insert(place, schema::field_back(field)?);
+            made.fields.insert(place, field.clone());
         }
-        Ok(made)
+        made
     }
 }
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
-use eyrie_milvus_formats::binlog::{Column, FieldReader, Parquet, Values};
+use eyrie_milvus_formats::binlog::{Column, FieldReader, ListForm, Parquet, Values};
 use eyrie_milvus_formats::ids::FieldId;
 use eyrie_milvus_formats::logical::bm25::TermField;
 use eyrie_milvus_formats::logical::layout;
@@ -54,6 +54,7 @@ impl<'f> FolderWriter<'f> {
         for (field, source_id) in &writer.conversion.fields {
             match source_id.and_then(|id| Some((id, folder.group_of(id)?))) {
                 Some((id, group)) => stored.entry(group).or_default().push((field, id)),
+                None if field.may_be_added_member() => {}
                 None => absent.push((field, *source_id)),
             }
         }
@@ -62,7 +63,7 @@ impl<'f> FolderWriter<'f> {
             let mut reader = GroupReader::new(writer, group);
             for part in &parts {
                 for (field, id) in &fields {
-                    let column = self.read_values(&mut reader, *id, part).await?;
+                    let column = self.read_values(&mut reader, (*id, field.list_form()), part).await?;
                     self.write_part(field, part, column).await?;
                 }
             }
@@ -104,7 +105,7 @@ impl<'f> FolderWriter<'f> {
             let (Some(group), true) = (folder.group_of(field), self.is_text(field)) else { continue };
             let mut reader = GroupReader::new(writer, group);
             for part in &parts {
-                let column = self.parse_texts(reader.read(writer, field, part).await?)?;
+                let column = self.parse_texts(reader.read(writer, (field, ListForm::Joined), part).await?)?;
                 let mut len = 0;
                 for (position, text) in column.long_texts() {
                     if len >= COLUMN_PART_LEN {
@@ -120,9 +121,14 @@ impl<'f> FolderWriter<'f> {
     }
 
     /// The values of a field of the backup, with plain texts. The long texts of deleted rows are left empty.
-    async fn read_values(&mut self, reader: &mut GroupReader, field: i64, part: &Range<u64>) -> Result<Column> {
+    async fn read_values(
+        &mut self,
+        reader: &mut GroupReader,
+        (field, form): (i64, ListForm),
+        part: &Range<u64>,
+    ) -> Result<Column> {
         let writer = self.writer;
-        let column = reader.read(writer, field, part).await?;
+        let column = reader.read(writer, (field, form), part).await?;
         if !self.is_text(field) {
             return Ok(column);
         }
@@ -150,9 +156,9 @@ impl<'f> FolderWriter<'f> {
         let mut selector = terms.selector_id.map(open).transpose()?;
 
         for part in parts {
-            let texts = list_texts(self.read_values(&mut text_reader, text_id, part).await?);
+            let texts = list_texts(self.read_values(&mut text_reader, (text_id, ListForm::Joined), part).await?);
             let selectors = match &mut selector {
-                Some((id, reader)) => list_texts(self.read_values(reader, *id, part).await?),
+                Some((id, reader)) => list_texts(self.read_values(reader, (*id, ListForm::Joined), part).await?),
                 None => Vec::new(),
             };
             let vectors = writer.run.analyze(terms, &texts, &selectors).await?;
@@ -187,7 +193,12 @@ impl GroupReader {
     }
 
     /// Each field must be read in all parts, and all fields in one part before any in the next.
-    async fn read(&mut self, writer: &SegmentWriter<'_>, field: i64, part: &Range<u64>) -> Result<Column> {
+    async fn read(
+        &mut self,
+        writer: &SegmentWriter<'_>,
+        (field, form): (i64, ListForm),
+        part: &Range<u64>,
+    ) -> Result<Column> {
         let damaged = |cause: eyrie_milvus_formats::Error| writer.describe_damage(format!("field {field}: {cause}"));
         while self.end <= part.start {
             let (path, rows) = self.files.pop_front().ok_or_else(|| writer.describe_damage("a file is missing"))?;
@@ -207,7 +218,7 @@ impl GroupReader {
             Entry::Occupied(open) => open.into_mut(),
             Entry::Vacant(place) => {
                 let lacking = || writer.describe_damage(format!("the field {field} is missing in a file"));
-                place.insert(FieldReader::open(&self.current, field).map_err(damaged)?.ok_or_else(lacking)?)
+                place.insert(FieldReader::open(&self.current, field, form).map_err(damaged)?.ok_or_else(lacking)?)
             }
         };
         reader.read((part.end - part.start) as usize).map_err(damaged)

@@ -159,7 +159,7 @@ impl RunningMilvus {
         if matches!(state, TargetState::LacksPartition | TargetState::PartitionTaken)
             && let Some(archived) = &job.source.backup.schema
         {
-            let existing = schema::schema(milvus.collection(target).await?.schema.unwrap_or_default());
+            let existing = schema::read(&milvus.collection(target).await?)?;
             if let Some(difference) = schema::difference(archived, &existing) {
                 let what =
                     format!("{target} has a different schema in Milvus than at this point in time: {difference}");
