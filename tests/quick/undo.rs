@@ -41,6 +41,19 @@ fn the_plan_restores_the_rows_of_the_period_and_keeps_later_writes() -> Result<(
 }
 
 #[test]
+fn a_collection_that_is_not_understood_is_not_changed() -> Result<()> {
+    let scene = Scene::start()?;
+    crate::doubts::add_unknown_key(&scene.milvus, "birds")?;
+
+    let is_refused = || {
+        let result = scene.milvus.try_backup(&format!("{} --dry-run", scene.undo));
+        result.is_ok_and(|(code, output)| code != 0 && output.contains("does not understand the key"))
+    };
+    ensure!(eyrie_test_support::waiting::wait_until(TIMEOUT, is_refused), "the undo is still planned");
+    Ok(())
+}
+
+#[test]
 fn each_row_gets_the_last_values_from_before_the_period() -> Result<()> {
     let scene = Scene::start()?;
     let _undo = Client::start(scene.milvus.command(&format!("{} --yes", scene.undo))?)?;

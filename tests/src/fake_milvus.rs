@@ -154,7 +154,7 @@ impl MilvusService for Shared {
         &self,
         request: Request<pb::DescribeCollectionRequest>,
     ) -> Answer<pb::DescribeCollectionResponse> {
-        about!(self, request, DescribeCollectionResponse, |found| collection_id: found.id, schema: Some(found.schema), shards_num: 1)
+        about!(self, request, DescribeCollectionResponse, |found| collection_id: found.id, schema: prost::Message::encode_to_vec(&found.schema), shards_num: 1)
     }
 
     async fn describe_index(&self, _: Request<pb::DescribeIndexRequest>) -> Answer<pb::DescribeIndexResponse> {

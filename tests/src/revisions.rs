@@ -12,11 +12,11 @@ use crate::caller::Caller;
 pub const FIRST_COLLECTION: &str = "/collection-info/";
 
 /// One change of a key.
-struct Event {
-    revision: i64,
-    key: Vec<u8>,
+pub struct Event {
+    pub revision: i64,
+    pub key: Vec<u8>,
     /// `None` for a deletion.
-    value: Option<Vec<u8>>,
+    pub value: Option<Vec<u8>>,
 }
 
 /// `lines` are the output of `etcdctl watch -w json`. `side` is `before` or `from` the first key that contains `text`.
@@ -33,7 +33,8 @@ pub fn put_revisions(store: &Caller, lines: &str, side: &str, text: &str) -> Res
     Ok(())
 }
 
-fn parse_events(lines: &str) -> Result<Vec<Event>> {
+/// The changes in the output of `etcdctl watch -w json`.
+pub fn parse_events(lines: &str) -> Result<Vec<Event>> {
     let mut events = Vec::new();
     for line in lines.lines() {
         let response: Value = serde_json::from_str(line)?;

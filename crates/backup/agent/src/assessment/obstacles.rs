@@ -1,9 +1,9 @@
-//! Names the collections that only a recovery of the whole Milvus can bring back, while they still exist.
+//! Names the collections for which a command would fail or be unverified, while they still exist.
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::Result;
 use eyrie_archive::config::Config;
-use eyrie_milvus_formats::catalog::ImportObstacle;
+use eyrie_milvus_formats::catalog::{CatalogReader, ImportObstacle};
 use eyrie_milvus_formats::{Catalog, Roots};
 use eyrie_source::etcd::Source;
 use eyrie_text::{advice, command, command_name, printable};
@@ -11,33 +11,39 @@ use eyrie_text::{advice, command, command_name, printable};
 use super::ShownWarning;
 use crate::limits::STORE_READ_LIMIT;
 
-/// The keys of databases, collections and fields, below the prefix of Milvus's metadata.
-const PREFIXES: [&str; 3] =
-    ["root-coord/database/db-info/", "root-coord/database/collection-info/", "root-coord/fields/"];
 /// The collections that one warning names; the others are counted.
 const NAMES_SHOWN_MAX: usize = 5;
 
-/// One warning for each kind of obstacle in the Milvus instances at these root paths. A store that cannot be read gives
-/// none, since that is a finding of its own.
+/// One warning for each kind of obstacle in the Milvus instances at these root paths. A store that fails gives none, since
+/// that is a finding of its own.
 #[boxed]
 pub async fn warn_of_obstacles(config: &Config, roots: &[Roots]) -> Vec<ShownWarning> {
     let mut warnings = Vec::new();
     for roots in roots {
-        if let Ok(Ok(catalog)) = tokio::time::timeout(STORE_READ_LIMIT, read_schemas(config, roots)).await {
-            warnings.extend(describe(&catalog));
-        }
+        let mut reader = CatalogReader::new(roots);
+        // What one release writes, it writes in many keys. So a part of very many keys still shows it.
+        let _ = tokio::time::timeout(STORE_READ_LIMIT, read_keys(config, roots, &mut reader)).await;
+        warnings.extend(describe(&reader.finish()));
     }
     warnings
 }
 
-async fn read_schemas(config: &Config, roots: &Roots) -> Result<Catalog> {
+/// Reads the schemas first, and the keys of logs, which are most of all keys, last.
+async fn read_keys(config: &Config, roots: &Roots, reader: &mut CatalogReader<'_>) -> Result<()> {
+    const RANGES: [(&str, &str); 6] = [
+        ("root-coord/", "root-coord0"),
+        ("datacoord-meta/deltalog0", "datacoord-meta/statslog/"),
+        ("datacoord-meta/statslog0", "root-coord/"),
+        ("root-coord0", "~"),
+        ("", "datacoord-meta/deltalog0"),
+        ("datacoord-meta/statslog/", "datacoord-meta/statslog0"),
+    ];
     let source = Source::connect(&config.source()?).await?;
-    let mut pairs = Vec::new();
-    for prefix in PREFIXES {
-        let prefix = format!("{}/{}/{prefix}", roots.root, roots.meta);
-        source.pairs_now(prefix.as_bytes(), |pair| pairs.push((pair.key.to_vec(), pair.value.to_vec()))).await?;
+    for (first, end) in RANGES {
+        let [first, end] = [first, end].map(|key| format!("{}/{}/{key}", roots.root, roots.meta));
+        source.pairs_between(first.as_bytes(), end.as_bytes(), |pair| reader.add(&pair.key, &pair.value)).await?;
     }
-    Ok(Catalog::read(roots, pairs))
+    Ok(())
 }
 
 fn describe(catalog: &Catalog) -> Vec<ShownWarning> {
@@ -47,11 +53,17 @@ fn describe(catalog: &Catalog) -> Vec<ShownWarning> {
         if ids.len() > NAMES_SHOWN_MAX {
             names.push(format!("and {} more", ids.len() - NAMES_SHOWN_MAX));
         }
-        let sentence = format!(
-            "`{} --collection` and `undo` cannot bring back the rows of {}: {obstacle}",
-            command_name!("restore"),
-            names.join(", ")
-        );
+        let names = names.join(", ");
+        let restore = command_name!("restore");
+
+        if let ImportObstacle::Doubt(_) = obstacle {
+            let sentence = format!(
+                "`undo` refuses to change {names}, and `{restore}`, `recover`, `export` and drills cannot verify the \
+                 rows: {obstacle}. The backup still copies everything"
+            );
+            return ShownWarning { sentence, next: "upgrade Eyrie to a release that knows this Milvus".into() };
+        }
+        let sentence = format!("`{restore} --collection` and `undo` cannot bring back the rows of {names}: {obstacle}");
         let next = advice!("after a mistake, use `{}`, or docs/runbooks/collection-dropped.md", command!("recover"));
         ShownWarning { sentence, next: next.to_string() }
     };

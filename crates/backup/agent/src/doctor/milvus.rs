@@ -165,8 +165,8 @@ mod tests {
         let metadata = describe(&pairs(&[SEGMENT, DATABASE, version])).unwrap();
         assert_eq!((metadata.version.as_str(), metadata.root.as_str(), metadata.refusal), ("3.0.1", "a", None));
         assert_eq!(metadata.notes, ["storage version 2 (1 segment)"]);
-        let metadata = describe(&pairs(&[("a/meta/datacoord-meta/reshard-task/7", b""), SEGMENT, DATABASE])).unwrap();
-        assert!(metadata.refusal.unwrap().to_string().contains("reshard-task/7"));
+        let metadata = describe(&pairs(&[("a/meta/datacoord-meta/next-task/7", b""), SEGMENT, DATABASE])).unwrap();
+        assert!(metadata.refusal.unwrap().to_string().contains("next-task/7"));
         assert_eq!(describe(&pairs(&[("another/program", b"")])), None);
     }
 

@@ -37,6 +37,8 @@ pub enum Warning {
     DamageAvoided(Vec<String>),
     /// Some keys or values are of an unknown kind.
     UnknownMetadata { problem: String, objects: Option<UnknownObjects> },
+    /// Nothing can be said about the rows of these collections, for this reason.
+    NotUnderstood { collections: Vec<String>, doubt: String },
     /// The users of this full snapshot may be stricter, but it cannot be read.
     UsersUnknown { revision: Revision, at_ms: UnixMillis, error: Error },
     /// A change of Milvus was unfinished at the revision, or followed it.

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use eyrie_archive::cut_files::SuspectFiles;
-use eyrie_archive::findings::{CollectionWarning, Remedy};
+use eyrie_archive::findings::{CollectionWarning, Remedy, Warning};
 use eyrie_archive::wording::plural;
 use eyrie_archive::{Archive, Error, ErrorKind, IndexReading, Result};
 use eyrie_catalog::Entry;
@@ -97,7 +97,7 @@ impl Reader<'_> {
                 replayed: at_point.unflushed.as_ref().map(|unflushed| unflushed.writes),
                 l0_deletes: l0_segments.map(SegmentBackup::count_deletes).sum(),
                 compacted_segments: at_point.archived.compacted.len() as u64,
-                ..at_point.verdict
+                ..at_point.verdict.clone()
             };
             if let Some(unflushed) = &mut at_point.unflushed {
                 binlogs.append(&mut unflushed.move_into(&mut at_point.archived.backup));
@@ -194,6 +194,9 @@ impl Reader<'_> {
             )),
             (None, _) => {}
         }
+        if let Some(doubt) = &verdict.doubt {
+            self.warnings.push(Warning::NotUnderstood { collections: vec![name.to_string()], doubt: doubt.clone() });
+        }
         if at_point.is_half_restored {
             self.warn(&name, CollectionWarning::SnapshotRestoreUnfinished);
         }
@@ -215,6 +218,9 @@ impl Reader<'_> {
 impl Contents {
     /// Counts its live rows. Returns how many of them were seen to repeat a key.
     pub(super) async fn count_live_rows(&mut self, archive: &Archive) -> u64 {
+        if self.at_point.verdict.doubt.is_some() {
+            return 0;
+        }
         let backup = &self.at_point.archived.backup;
         let has_generated_keys = backup.fields().any(|field| field.auto_id);
         if has_generated_keys && backup.segments().all(|segment| segment.deltalogs.is_empty()) {

@@ -121,6 +121,7 @@ fn describe(job: &StagedCollection, contents: &Contents, outcome: StagedOutcome)
         aliases: outcome.aliases,
         replaced: outcome.replaced.map(|name| name.to_string()),
         complete: contents.at_point.verdict.has_all_rows(),
+        doubt: contents.at_point.verdict.doubt.clone(),
         left_to_do: outcome.left_to_do,
     }
 }
@@ -149,9 +150,12 @@ fn first_failure(failures: Vec<Error>, restored: &[RestoredCollection]) -> Optio
     for other in failures {
         first.cause = format!("{}. {}", first.cause, other.what());
     }
-    if !restored.is_empty() {
-        let names: Vec<&str> = restored.iter().map(|collection| collection.target.as_str()).collect();
-        first.cause = format!("{}. Restored and verified: {}", first.cause, names.join(", "));
+    for (is_complete, outcome) in [(true, "Restored and verified"), (false, "Perhaps incomplete")] {
+        let alike = restored.iter().filter(|collection| collection.complete == is_complete);
+        let names: Vec<&str> = alike.map(|collection| collection.target.as_str()).collect();
+        if !names.is_empty() {
+            first.cause = format!("{}. {outcome}: {}", first.cause, names.join(", "));
+        }
     }
     Some(first)
 }

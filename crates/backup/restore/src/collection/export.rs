@@ -199,7 +199,7 @@ impl PreparedExport {
             let unflushed = if verdict.is_row_log_damaged { ", and the writes in a damaged row log" } else { "" };
             let rows = plural(verdict.missing_rows, "row");
             let deletes = plural(verdict.missing_deletes, "delete");
-            let why = format!("it is missing {rows} and {deletes}{unflushed}");
+            let why = verdict.doubt.clone().unwrap_or_else(|| format!("it is missing {rows} and {deletes}{unflushed}"));
             FailedCollection { database: name.database, name: name.name, why }
         });
         described.collect()

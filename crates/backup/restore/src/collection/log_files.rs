@@ -8,7 +8,7 @@ use bytes::Bytes;
 use eyrie_archive::relocation::CurrentIndex;
 use eyrie_archive::{Error, ErrorKind, HeldFiles, Result};
 use eyrie_catalog::Entry;
-use eyrie_milvus_formats::binlog::{Chunk, Column, Log, Parquet, Values};
+use eyrie_milvus_formats::binlog::{Chunk, Column, ListForm, Log, Parquet, Values};
 use eyrie_milvus_formats::logical::meta::SegmentBackup;
 use eyrie_milvus_formats::long_texts::{LongText, LongTextFile, TextColumn};
 use eyrie_milvus_formats::undo::RowLayout;
@@ -81,7 +81,7 @@ impl LogFile {
         if self.listed_fields.is_none() || !self.has(field) {
             return Ok(wanted);
         }
-        self.read_field(field, &|chunk| has_position(chunk, positions), &mut |column, first| {
+        self.read_field((field, ListForm::Joined), &|chunk| has_position(chunk, positions), &mut |column, first| {
             for (position, text) in TextColumn::parse(column).map_err(undecodable)?.long_texts() {
                 if positions.binary_search(&(first + position)).is_ok() {
                     wanted.entry(text.file.clone()).or_default().insert(text.row);
@@ -124,7 +124,7 @@ impl LogFile {
     /// All values of a field without nulls.
     pub(super) fn read_values(&self, field: i64) -> Result<Values> {
         let mut all: Option<Column> = None;
-        self.read_field(field, &|_| true, &mut |column, _| {
+        self.read_field((field, ListForm::Joined), &|_| true, &mut |column, _| {
             all = Some(match all.take() {
                 Some(all) => all.and(column).map_err(undecodable)?,
                 None => column,
@@ -135,25 +135,32 @@ impl LogFile {
     }
 
     /// Decodes the chunks of a field that `is_wanted` accepts by their rows. Returns the number of rows of the log.
-    fn read_field(&self, field: i64, is_wanted: &dyn Fn(&Chunk) -> bool, take: &mut TakeRows<'_>) -> Result<u64> {
-        let Some(footer) = &self.footer else { return self.read_events(take) };
+    fn read_field(
+        &self,
+        (field, form): (i64, ListForm),
+        is_wanted: &dyn Fn(&Chunk) -> bool,
+        take: &mut TakeRows<'_>,
+    ) -> Result<u64> {
+        let Some(footer) = &self.footer else { return self.read_events(form, take) };
         let chunks = footer.position_of(field).map(|column| footer.chunks(column)).unwrap_or_default();
         for chunk in chunks.iter().filter(|chunk| is_wanted(chunk)) {
-            decode_chunk(footer, chunk, self.read(chunk.bytes.clone())?, take)?;
+            decode_chunk(footer, chunk, self.read(chunk.bytes.clone())?, form, take)?;
         }
         Ok(footer.rows)
     }
 
     /// In the log of one field, each event is a Parquet file.
-    fn read_events(&self, take: &mut TakeRows<'_>) -> Result<u64> {
+    fn read_events(&self, form: ListForm, take: &mut TakeRows<'_>) -> Result<u64> {
         let bytes = self.read(0..self.len)?;
         let mut rows = 0;
         for event in Log::read(&bytes).map_err(undecodable)?.events {
             let footer = Parquet::read(event.payload).map_err(undecodable)?;
-            footer.physical().ok_or_else(|| invalid("a binlog has an unknown type"))?;
+            if footer.columns.len() != 1 {
+                return Err(invalid("a binlog has an unknown type"));
+            }
             for chunk in footer.chunks(0) {
                 let encoded = bytes.slice_ref(&event.payload[chunk.bytes.start as usize..chunk.bytes.end as usize]);
-                decode_chunk(&footer, &chunk, encoded, &mut |column, first| take(column, rows + first))?;
+                decode_chunk(&footer, &chunk, encoded, form, &mut |column, first| take(column, rows + first))?;
             }
             rows += footer.rows;
         }
@@ -202,7 +209,9 @@ pub(super) fn assemble(layout: &RowLayout, logs: &[LogFile], count: u64, positio
             let column = if has_references { log.fill_texts(column, first, positions)? } else { column };
             layout.append_field(index, (&column, first), positions, &mut rows).map_err(undecodable)
         };
-        if log.read_field(field, &|chunk| has_position(chunk, positions), &mut append)? != count {
+        if log.read_field((field, layout.list_form(index)), &|chunk| has_position(chunk, positions), &mut append)?
+            != count
+        {
             return Err(invalid("the binlogs of the segment's fields have different numbers of rows"));
         }
     }
@@ -226,8 +235,14 @@ fn has_position(chunk: &Chunk, positions: &[u64]) -> bool {
     positions.get(next).is_some_and(|position| chunk.rows.contains(position))
 }
 
-fn decode_chunk(footer: &Parquet, chunk: &Chunk, encoded: Bytes, take: &mut TakeRows<'_>) -> Result<()> {
-    let mut reader = footer.open_chunk(chunk, encoded).map_err(undecodable)?;
+fn decode_chunk(
+    footer: &Parquet,
+    chunk: &Chunk,
+    encoded: Bytes,
+    form: ListForm,
+    take: &mut TakeRows<'_>,
+) -> Result<()> {
+    let mut reader = footer.open_chunk(chunk, encoded, form).map_err(undecodable)?;
     for first in chunk.rows.clone().step_by(UNDO_DECODED_ROWS) {
         take(reader.read(UNDO_DECODED_ROWS).map_err(undecodable)?, first)?;
     }

@@ -8,7 +8,7 @@ use eyrie_archive::{Archive, Error, ErrorKind, HeldFiles, Result};
 use eyrie_catalog::{Revision, TimelineId, UnixMillis};
 use eyrie_milvus_formats::census::Census;
 use eyrie_milvus_formats::ids::{CollectionId, HybridTs};
-use eyrie_milvus_formats::{Catalog, Generation, Layout, ObjectName, ObjectRoot, References};
+use eyrie_milvus_formats::{Catalog, Doubt, Doubts, Layout, ObjectName, ObjectRoot, References};
 use eyrie_milvus_logical::archived::{ArchivedCollection, StoredMetadata};
 
 use super::CollectionVerdict;
@@ -30,6 +30,7 @@ pub(super) struct Instance<'k> {
     sizes: BTreeMap<CollectionId, BTreeMap<ObjectName, u64>>,
     /// The collections that have only a part of the snapshot from which Milvus restores them.
     half_restored: BTreeSet<CollectionId>,
+    doubts: Doubts,
 }
 
 /// A collection at its point in time.
@@ -98,12 +99,9 @@ impl<'k> Instance<'k> {
             }
         }
 
-        let mut half_restored = BTreeSet::new();
-        if layout.generation >= Generation::V3_0 {
-            let restores = Catalog::read(&layout.roots, keys.iter()).list_unfinished_restores();
-            half_restored.extend(restores.iter().map(|restore| restore.collection_id));
-        }
-        Self { stored, keys, timeline, layout, unflushed_ms, checkpoints, sizes, half_restored }
+        let catalog = Catalog::read(&layout.roots, keys.iter());
+        let half_restored = catalog.list_unfinished_restores().iter().map(|restore| restore.collection_id).collect();
+        Self { stored, keys, timeline, layout, unflushed_ms, checkpoints, sizes, half_restored, doubts: catalog.doubts }
     }
 
     /// Whether the instance has a live collection with this ID.
@@ -129,7 +127,11 @@ impl<'k> Instance<'k> {
             revision: self.keys.revision,
             at_ms: self.keys.at_ms,
             version: self.layout.versions.last().cloned().unwrap_or_else(|| self.layout.release().to_string()),
-            verdict: CollectionVerdict { unflushed_ms: self.unflushed_ms.get(&id).copied(), ..Default::default() },
+            verdict: CollectionVerdict {
+                unflushed_ms: self.unflushed_ms.get(&id).copied(),
+                doubt: self.doubts.of(id).map(Doubt::to_sentence),
+                ..CollectionVerdict::default()
+            },
             is_half_restored: self.half_restored.contains(&id),
             flushed_until_ms: self.checkpoints.get(&id).and_then(|at| at.unix_ms().try_into().ok()).map(UnixMillis),
             sizes: self.sizes.get(&id).cloned().unwrap_or_default(),

@@ -194,6 +194,9 @@ pub struct CollectionVerdict {
     pub l0_deletes: u64,
     /// Segments that are left out because a compaction has their rows in other segments, too.
     pub compacted_segments: u64,
+    /// Why it is unknown whether the archive's rows, as this release reads them, are those of the collection.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub doubt: Option<String>,
 }
 
 /// The writes that come from the row log.
@@ -236,6 +239,9 @@ pub struct RestoredCollection {
     pub replaced: Option<String>,
     /// False if rows or deletes of the point in time are missing, or may be.
     pub complete: bool,
+    /// As in [`CollectionVerdict`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub doubt: Option<String>,
     /// The steps that Milvus has rejected, each with its reason.
     pub left_to_do: Vec<String>,
 }
@@ -270,9 +276,10 @@ impl CollectionVerdict {
         self.is_complete() && self.unflushed_ms.is_none() && !self.omits_writes
     }
 
-    /// Whether the archive has every binlog, and no needed file of the row log is damaged.
+    /// Whether the archive is known to have every binlog, and no needed file of the row log is damaged.
     pub fn is_complete(&self) -> bool {
-        (self.missing_objects, self.missing_rows, self.missing_deletes) == (0, 0, 0) && !self.is_row_log_damaged
+        let has_all_binlogs = (self.missing_objects, self.missing_rows, self.missing_deletes) == (0, 0, 0);
+        has_all_binlogs && !self.is_row_log_damaged && self.doubt.is_none()
     }
 }
 

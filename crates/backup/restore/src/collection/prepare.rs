@@ -273,7 +273,9 @@ impl Planner<'_> {
             return Err(Error::new(ErrorKind::Request, cause).advise(Remedy::RenameOrReplace(self.other_name())));
         }
         if !contents.at_point.verdict.is_complete() {
-            let cause = format!("{target} cannot be replaced, because the collection in the archive is incomplete");
+            let why =
+                contents.at_point.verdict.doubt.as_deref().unwrap_or("the collection in the archive is incomplete");
+            let cause = format!("{target} cannot be replaced, because {why}");
             return Err(Error::new(ErrorKind::Request, cause).advise(Remedy::RestoreBeside(self.other_name())));
         }
 

@@ -221,7 +221,11 @@ impl fmt::Display for RestoredCollection {
 impl RestoredCollection {
     /// `point` says from which point in time it is.
     fn write(&self, f: &mut fmt::Formatter<'_>, point: &str) -> fmt::Result {
-        let verb = if self.complete { "Restored" } else { "Restored IN PART:" };
+        let verb = match (self.complete, &self.doubt) {
+            (true, _) => "Restored",
+            (false, None) => "Restored IN PART:",
+            (false, Some(_)) => "UNKNOWN whether complete:",
+        };
         let partition = self.partition.as_ref().map(|name| format!("the partition {name} of ")).unwrap_or_default();
         let searched = match (self.loaded, self.search_results) {
             (false, _) => {

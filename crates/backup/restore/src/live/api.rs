@@ -2,7 +2,7 @@
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::config::MilvusSection;
-use eyrie_deployment::settings::{MilvusSettings, RunningSettings, read_settings};
+use eyrie_deployment::settings::{MilvusSettings, RunningSettings, VisibleSettings, read_settings};
 use eyrie_milvus_client::search::connect_ready;
 use reqwest::StatusCode;
 use serde::{Deserialize, Serialize};
@@ -32,8 +32,8 @@ pub enum ApiState {
 pub enum SettingsReport {
     /// The settings with which it has started.
     Shown(RunningSettings),
-    /// Milvus hides its addresses, or shows them only to root.
-    Hidden,
+    /// Milvus hides its addresses, or shows them only to root. This is what it shows.
+    Hidden(VisibleSettings),
     /// Milvus does not respond, or has no such report.
     Absent,
 }
@@ -41,8 +41,10 @@ pub enum SettingsReport {
 impl SettingsReport {
     fn parse(status: StatusCode, body: &[u8]) -> Self {
         match status {
-            StatusCode::OK if body.starts_with(b"{") => RunningSettings::parse(body).map_or(Self::Hidden, Self::Shown),
-            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Self::Hidden,
+            StatusCode::OK if body.starts_with(b"{") => {
+                RunningSettings::parse(body).map_or_else(|| Self::Hidden(VisibleSettings::parse(body)), Self::Shown)
+            }
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Self::Hidden(VisibleSettings::default()),
             _ => Self::Absent,
         }
     }
@@ -76,7 +78,7 @@ impl RunningMilvus<'_> {
     pub async fn read_running_settings(&self) -> Option<RunningSettings> {
         match self.read_report().await {
             SettingsReport::Shown(running) => Some(running),
-            SettingsReport::Hidden | SettingsReport::Absent => None,
+            SettingsReport::Hidden(_) | SettingsReport::Absent => None,
         }
     }
 
@@ -88,16 +90,20 @@ impl RunningMilvus<'_> {
             SettingsReport::Shown(running) => {
                 self.keep_if_own(running).map_or(SettingsReport::Absent, SettingsReport::Shown)
             }
+            SettingsReport::Hidden(visible) if visible.port().is_some_and(|port| !self.is_own(port)) => {
+                SettingsReport::Absent
+            }
             other => other,
         }
     }
 
     fn keep_if_own(&self, running: RunningSettings) -> Option<RunningSettings> {
-        // the port for health checks may be that of another Milvus on the same host
-        let port = running.resolve(eyrie_deployment::settings::Mode::Standalone)?.port;
-        let is_same = [self.0.host_and_port().map(|(_, port)| port), self.read_file().map(|file| file.port)]
-            .contains(&Some(port));
-        is_same.then_some(running)
+        self.is_own(running.resolve(eyrie_deployment::settings::Mode::Standalone)?.port).then_some(running)
+    }
+
+    /// The port for health checks may be that of another Milvus on the same host.
+    fn is_own(&self, port: u16) -> bool {
+        [self.0.host_and_port().map(|(_, port)| port), self.read_file().map(|file| file.port)].contains(&Some(port))
     }
 
     /// The settings in the file of `milvus.settings`, if that can be read.
@@ -150,8 +156,8 @@ mod tests {
         let parse = |status, body: &str| SettingsReport::parse(status, body.as_bytes());
 
         assert!(matches!(parse(StatusCode::OK, &report("etcd:2379")), SettingsReport::Shown(_)));
-        assert!(matches!(parse(StatusCode::OK, &report("*****")), SettingsReport::Hidden));
-        assert!(matches!(parse(StatusCode::UNAUTHORIZED, ""), SettingsReport::Hidden));
+        assert!(matches!(parse(StatusCode::OK, &report("*****")), SettingsReport::Hidden(_)));
+        assert!(matches!(parse(StatusCode::UNAUTHORIZED, ""), SettingsReport::Hidden(_)));
         assert!(matches!(parse(StatusCode::NOT_FOUND, ""), SettingsReport::Absent));
         assert!(matches!(parse(StatusCode::OK, "<html>"), SettingsReport::Absent));
     }

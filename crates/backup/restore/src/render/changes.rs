@@ -76,7 +76,7 @@ pub(super) fn name_change(warning: &ChangeWarning) -> String {
         BroadcastKind::Load | BroadcastKind::Release => format!("a load or release of {collection}"),
         BroadcastKind::Index => format!("a change of an index of {collection}"),
         BroadcastKind::Access => "a change of users, roles or grants".into(),
-        BroadcastKind::Naming => "a change of a database, an alias or a resource group".into(),
+        BroadcastKind::Naming => "a change of a database, an alias, a resource group or a file resource".into(),
         BroadcastKind::Job => format!("an import, a snapshot or a refresh of {collection}"),
         BroadcastKind::CommitImport(job) => format!("the commit of import {job} into {collection}"),
         BroadcastKind::RollbackImport(job) => format!("the abort of import {job} into {collection}"),

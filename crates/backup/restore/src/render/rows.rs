@@ -181,7 +181,7 @@ impl Finding for RowWarning {
             ),
             Self::UnknownReplayed(count) => {
                 format!(
-                    "the restore replays {} unchanged, of a type that this version of eyrie does not know",
+                    "the restore replays {} unchanged, whose type or form this version of eyrie does not know",
                     plural(*count, "message")
                 )
             }

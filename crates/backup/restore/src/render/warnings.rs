@@ -48,6 +48,11 @@ impl Finding for Warning {
             Self::UnknownMetadata { problem, objects } => {
                 describe_unknown_metadata(problem) + objects.map_or("", describe_unknown_objects)
             }
+            Self::NotUnderstood { collections, doubt } => format!(
+                "it is unknown whether the rows, counts and imports of {} are right: {doubt}. Check the rows before \
+                 you use them, or restore with a newer release of Eyrie",
+                list_names(collections)
+            ),
             Self::UsersUnknown { revision, at_ms, error } => format!(
                 "the restored etcd may grant more access than the original did. Its users may have changed before \
                  this point in time, and the full snapshot of revision {revision} ({at_ms}) cannot be read: {}. \

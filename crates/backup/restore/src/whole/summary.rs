@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 use std::ops::RangeInclusive;
 
-use eyrie_archive::findings::Loss;
+use eyrie_archive::findings::{Loss, RowWarning, Warning};
 use eyrie_milvus_formats::TransformReport;
+use eyrie_milvus_formats::broadcast::BroadcastKind;
 use eyrie_milvus_formats::catalog::CollectionState;
 use eyrie_milvus_formats::description::CollectionDescription;
 use eyrie_milvus_formats::history::grouped;
@@ -158,7 +159,7 @@ impl RestoreReport {
                     )?;
                 }
                 None => {
-                    writeln!(f, "Restored and verified: {}", self.describe_point())?;
+                    writeln!(f, "{}: {}", self.describe_outcome(), self.describe_point())?;
                     write_collections(f, &self.collections)?;
                 }
             }
@@ -175,10 +176,19 @@ impl RestoreReport {
         let notes = keep_new(self.list_notes(), &shown.list_notes());
 
         fmt::from_fn(move |f| {
-            writeln!(f, "Restored and verified: {}", self.describe_point())?;
+            writeln!(f, "{}: {}", self.describe_outcome(), self.describe_point())?;
             write_remarks(f, &warnings, ("Also not restored:", &losses), &notes)?;
             self.write_steps(f)
         })
+    }
+
+    fn describe_outcome(&self) -> &'static str {
+        let is_doubt = |warning: &Warning| match warning {
+            Warning::NotUnderstood { .. } | Warning::Rows(RowWarning::UnknownReplayed(_)) => true,
+            Warning::Change(warning) => matches!(warning.change.kind, BroadcastKind::Unknown(_)),
+            _ => false,
+        };
+        if self.warnings.iter().any(is_doubt) { "Copied, but the result is UNKNOWN" } else { "Restored and verified" }
     }
 
     fn write_steps(&self, f: &mut Formatter<'_>) -> fmt::Result {

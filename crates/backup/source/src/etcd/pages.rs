@@ -63,6 +63,16 @@ impl Source {
         self.read_pairs(prefix, Revision(0), visit).await?.ok_or_else(compacted)
     }
 
+    /// Visits the pairs from `first` up to `end` at the latest revision.
+    ///
+    /// # Errors
+    /// The source does not respond, or rejects the request.
+    pub async fn pairs_between(&self, first: &[u8], end: &[u8], visit: impl FnMut(KeyValue)) -> Result<()> {
+        let key = Bytes::copy_from_slice(first);
+        let request = RangeRequest { key, range_end: Bytes::copy_from_slice(end), ..RangeRequest::default() };
+        self.read_range(request, visit).await?.map(drop).ok_or_else(compacted)
+    }
+
     /// Visits the keys from `first` up to `end` at the latest revision, without their values.
     ///
     /// # Errors

@@ -55,6 +55,9 @@ impl ComparisonSession<'_> {
         budget: &mut Budget,
     ) -> Result<Option<ComparisonOutcome>> {
         let mut collection = self.instance.describe(id, &Wanted::default()).map_err(|error| obstacle(error.what()))?;
+        if let Some(doubt) = &collection.verdict.doubt {
+            return Err(obstacle(doubt));
+        }
         let partitions = keep_loaded_partitions(&mut collection.archived.backup);
         let unread = read_manifests(self.archive, logs, &mut collection).await?;
         let missing = unread.missing.first().map(|manifest| format!("the archive has no intact copy of {manifest}"));

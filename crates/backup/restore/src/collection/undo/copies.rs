@@ -25,6 +25,8 @@ pub(super) struct Copies {
     wanted: BTreeSet<(NonZeroU64, KeyIndex, PartitionId)>,
     /// Whether the insert of a wanted row need not be a known insert of an undo. If the old key can come back, it must.
     pub(super) may_be_any_insert: bool,
+    /// Whether Milvus lets a row keep its generated key in an upsert.
+    pub(super) upsert_keeps_key: bool,
     /// The copies that are not in the map's file yet.
     pub(super) unmapped: BTreeSet<KeyIndex>,
     /// The new keys that the row log does not have yet.
@@ -34,6 +36,11 @@ pub(super) struct Copies {
 }
 
 impl Copies {
+    /// Whether a step overwrites the existing row under its generated key, and so needs no copy.
+    pub(super) fn is_in_place(&self, step: Step) -> bool {
+        self.upsert_keeps_key && step.has_row && !step.is_appended
+    }
+
     pub(super) fn add(&mut self, index: Option<KeyIndex>, new_key: PrimaryKey) {
         self.taken.insert(new_key.clone(), index);
         self.new_keys.extend(index.map(|index| (index, new_key)));
@@ -60,7 +67,8 @@ impl Ledger {
     /// From now on, later inserts are compared with the row of this key, if it needs a copy.
     pub(super) fn expect_copy(&mut self, index: KeyIndex) {
         for step in self.list_steps(index) {
-            self.copies.wanted.extend(step.row.map(|row| (row.digest, index, step.partition)));
+            let row = step.row.filter(|_| !self.copies.is_in_place(step));
+            self.copies.wanted.extend(row.map(|row| (row.digest, index, step.partition)));
         }
     }
 

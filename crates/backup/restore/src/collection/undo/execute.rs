@@ -208,6 +208,7 @@ impl Writer<'_> {
             Step { row: None, .. } => Verb::Delete,
             Step { is_appended: true, .. } => Verb::Insert,
             _ if self.session.keys == KeySource::Client => Verb::Upsert,
+            _ if self.session.keys == KeySource::Milvus && self.session.ledger.copies.is_in_place(step) => Verb::Upsert,
             Step { has_row: true, .. } => Verb::Delete,
             Step { has_row: false, .. } => Verb::Insert,
         };
@@ -278,6 +279,9 @@ impl Writer<'_> {
 
         let intent = self.describe_intent(group, batch, digest);
         let Some(written) = self.call(group, intent, write).await? else { return Ok(Sent::RateLimited) };
+        if group.verb == Verb::Upsert && self.session.keys == KeySource::Milvus {
+            self.record_moved_rows(batch, &written.keys)?;
+        }
         if has_new_keys {
             self.record_copies(batch, written.keys)?;
         } else if let Some(time) = written.time {
@@ -299,7 +303,7 @@ impl Writer<'_> {
     }
 
     fn has_new_keys(&self, group: Group) -> bool {
-        group.verb != Verb::Delete && self.session.keys == KeySource::Milvus
+        group.verb == Verb::Insert && self.session.keys == KeySource::Milvus
     }
 
     /// A request has only the name of its collection, which another one may have got just then.
@@ -375,6 +379,14 @@ impl Writer<'_> {
             copies.add_written(index, step, key);
         }
         self.write_key_map()
+    }
+
+    /// If the application has just deleted a row, its upsert makes a copy under a new key.
+    fn record_moved_rows(&mut self, batch: &Batch, written: &[PrimaryKey]) -> Result<()> {
+        let is_moved = |((index, _), key): &(&(KeyIndex, Step), &PrimaryKey)| self.session.ledger.keys[*index] != **key;
+        let (steps, new_keys) =
+            batch.steps.iter().zip(written).filter(is_moved).map(|(step, key)| (*step, key.clone())).unzip();
+        self.record_copies(&Batch { steps, ..Batch::default() }, new_keys)
     }
 
     fn write_key_map(&mut self) -> Result<()> {

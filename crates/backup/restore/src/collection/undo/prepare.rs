@@ -13,14 +13,14 @@ use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_catalog::{PointInTime, Revision, TimelineId, UnixMillis};
 use eyrie_milvus_client::rows::{self, LiveCollection};
 use eyrie_milvus_client::{Milvus, Version};
-use eyrie_milvus_formats::Roots;
 use eyrie_milvus_formats::ids::HybridTs;
 use eyrie_milvus_formats::logical::CollectionName;
 use eyrie_milvus_formats::logical::meta::CollectionSchema;
 use eyrie_milvus_formats::salvage::PrimaryKey;
 use eyrie_milvus_formats::salvage::schema::type_name;
-use eyrie_milvus_formats::undo::{Effect, Fate, RowLayout, Rules};
+use eyrie_milvus_formats::undo::{Effect, Fate, RowLayout, Rules, Step};
 use eyrie_milvus_formats::wal::{Body, LogPositions};
+use eyrie_milvus_formats::{Catalog, Doubt, ReleaseFault, Roots};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_source::limits::MILVUS_CLOCK_LEAD_MAX_MS;
 use eyrie_text::{Advice, advice, command};
@@ -79,14 +79,17 @@ pub(super) struct Session {
     pub(super) key_map: Option<KeyMap>,
     /// No import follows the period up to this revision.
     pub(super) imports_checked_until: Revision,
+    /// Whether the Milvus of the period gave an upserted row a new key, if it generates keys.
+    pub(super) had_upserts_with_new_keys: bool,
 }
 
 /// Who chooses the key of a row that comes back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum KeySource {
     Client,
-    /// The client in an insert, but Milvus in an upsert.
+    /// The client in an insert, but Milvus in an upsert of a missing row.
     ClientInInserts,
+    /// Milvus, unless an upsert keeps the key of an existing row.
     Milvus,
 }
 
@@ -226,7 +229,9 @@ impl<'a> Start<'a> {
         let id = self.collection.id;
         let instance = Instance::find(keys, timeline, reader.root, &reader.wanted)?.filter(|one| one.has(id));
         let instance = instance.ok_or_else(|| self.refuse_newer_collection(keys))?;
+        let collection = instance.describe(id, &Wanted::default())?;
         let roots = instance.layout.roots.clone();
+        self.refuse_doubts(reader, &roots, collection.verdict.doubt.clone()).await?;
         let mut shards = LogPositions::read(&roots, keys.iter()).shards;
         shards.retain(|shard| shard.collection == id);
 
@@ -244,7 +249,6 @@ impl<'a> Start<'a> {
         let mut ledger = self.read_period(&request, &mut log, (&journal, recorded)).await?;
         log.follow(&mut |_, message| ledger.add(message)).await?;
 
-        let collection = instance.describe(id, &Wanted::default())?;
         let segments = collection.archived.backup.segments().filter(|segment| !segment.is_l0).count() as u64;
         let segments_read = match ledger.keys.is_empty() {
             true => 0,
@@ -260,6 +264,7 @@ impl<'a> Start<'a> {
         let imports_checked_until = keys.revision;
         let archive = archive.clone();
         let keys = find_key_source(&collection, &ledger.layout);
+        ledger.copies.upsert_keeps_key = !ReleaseFault::UpsertChangesKeys.may_affect_version(milvus.version_text());
         let mut session = Session {
             request,
             archive,
@@ -272,6 +277,7 @@ impl<'a> Start<'a> {
             journal,
             key_map: None,
             imports_checked_until,
+            had_upserts_with_new_keys: ReleaseFault::UpsertChangesKeys.may_affect(&instance.layout),
         };
         session.refuse_imports().await?;
         session.refuse_backfills().await?;
@@ -280,6 +286,17 @@ impl<'a> Start<'a> {
             session.find_earlier_copies().await?;
         }
         Ok(PreparedUndo { plan: session.describe(segments, segments_read), session, planned_at: Instant::now() })
+    }
+
+    /// An undo overwrites rows on the strength of everything from before its period until now.
+    async fn refuse_doubts(&self, reader: &Reader<'_>, roots: &Roots, before_period: Option<String>) -> Result<()> {
+        let newest = self.archive.choose_metadata(&reader.catalog, PointInTime::Latest, None).await?;
+        let doubts = Catalog::read(roots, newest.hold().await.keys().await?.iter()).doubts;
+        let now = doubts.of(self.collection.id).cloned().or(self.collection.schema.find_unknown().map(Doubt::Field));
+
+        let Some(doubt) = before_period.or(now.as_ref().map(Doubt::to_sentence)) else { return Ok(()) };
+        let cause = format!("the earlier rows of {} are unknown: {doubt}", self.collection.name);
+        Err(Error::new(ErrorKind::NotRestorable, cause))
     }
 
     fn refuse_newer_collection(&self, keys: &KeySpace) -> Error {
@@ -433,7 +450,8 @@ impl Session {
             if steps.is_empty() && matches!(fate, Fate::Restore | Fate::Remove) {
                 *plan.done.entry(fate).or_insert(0) += 1;
             }
-            plan.has_new_keys |= self.keys == KeySource::Milvus && steps.iter().any(|step| step.row.is_some());
+            let needs_copy = |step: &Step| step.row.is_some() && !self.ledger.copies.is_in_place(*step);
+            plan.has_new_keys |= self.keys == KeySource::Milvus && steps.iter().any(needs_copy);
         }
         plan.unchanged = self.ledger.keys.len() as u64 - plan.rows.values().sum::<u64>();
 

@@ -57,7 +57,7 @@ pub(super) fn explain(plan: &mut UndoPlan, session: &Session) {
                 .into(),
         );
     }
-    if restores && session.keys != KeySource::Client && plan.inserted > 0 {
+    if restores && session.keys != KeySource::Client && session.had_upserts_with_new_keys && plan.inserted > 0 {
         plan.warnings.extend(warn_of_upserts(session));
     }
     plan.warnings.extend(warn_of_hidden_rows(session));
@@ -186,7 +186,7 @@ fn warn_of_hidden_rows(session: &Session) -> Option<String> {
     })
 }
 
-/// Where Milvus generates keys, an upsert deletes one key and adds another, and nothing connects the two.
+/// Where Milvus before 3.0.3 generates keys, an upsert deletes one key and adds another, and nothing connects the two.
 fn warn_of_upserts(session: &Session) -> Vec<String> {
     let ledger = &session.ledger;
     let list_added = |fate| {

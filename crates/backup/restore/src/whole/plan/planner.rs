@@ -41,6 +41,7 @@ pub(super) async fn make_plan(
     remarks.warnings.extend(read.open_tasks.into_iter().map(Warning::Change));
     let mut rpo = measure_rpo(inputs, &read.keys);
     let mut selection = remarks.keep(select(inputs, &read.keys).await?);
+    remarks.warnings.extend(selection.found.iter().flat_map(milvus::MilvusInstance::warn_of_doubts));
 
     let mut step_context = describe_step_context(inputs, queue, &selection.found);
     let target = selection.objects.target.as_ref();

@@ -327,7 +327,7 @@ fn count_request(rows: &mut ArchivedRows, channel: &str, request: &Request<Messa
         }
         if rows.replay.accepts(channel, &message) {
             rows.replay.count(channel, &message);
-            unknown += u64::from(message.body == Body::Unknown);
+            unknown += u64::from(message.body == Body::Unknown || message.find_doubt().is_some());
             // compression is only tried where it can matter
             if stored.payload.len() > rows.largest_message_bytes {
                 rows.largest_message_bytes = rows.largest_message_bytes.max(stored.estimate_stored_size());

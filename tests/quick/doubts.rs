@@ -1,0 +1,39 @@
+//! What the commands say of a collection for which Milvus has written something that this release does not know.
+
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
+
+use crate::installation::Installation;
+
+#[test]
+fn an_unknown_key_of_one_collection_is_named_before_a_loss_and_ends_every_claim_about_it() -> Result<()> {
+    let milvus = Installation::unpack("2.6.3-rocksmq")?;
+    milvus.replay_with_backups()?;
+    let restore =
+        |name: &str| milvus.backup(&format!("restore --data-dir {name} --to-bucket ./{name}-bucket --empty-queue"));
+    ensure!(restore("before")?.contains("Restored and verified"));
+
+    add_unknown_key(&milvus, "birds")?;
+    milvus.backup("take")?;
+
+    let (_, status) = milvus.try_backup("status --max-age 3650d")?;
+    let words: String = status.split_whitespace().collect::<Vec<_>>().join(" ");
+    ensure!(words.contains("`undo` refuses to change default.birds, and") && words.contains("next-task"), "{status}");
+
+    let (code, export) = milvus.try_backup("export --collection birds --to exported --name doubted")?;
+    ensure!(code == 1 && export.contains("does not understand the key"), "{export}");
+    milvus.backup("export --collection texts --to exported --name understood")?;
+
+    let report = restore("after")?;
+    ensure!(report.contains("the result is UNKNOWN") && !report.contains("Restored and verified"), "{report}");
+    ensure!(report.split_whitespace().collect::<Vec<_>>().join(" ").contains("imports of default.birds are right"));
+    Ok(())
+}
+
+/// Puts a key of a class that no release has, with the ID of this collection.
+pub(crate) fn add_unknown_key(milvus: &Installation, collection: &str) -> Result<()> {
+    milvus.try_backup(&format!("export --collection {collection} --to for-id --name one"))?;
+    let meta: Value = serde_json::from_slice(&std::fs::read(milvus.path("for-id/one/meta/full_meta.json"))?)?;
+    let id = meta["collection_backups"][0]["collection_id"].as_i64().context("the ID of the collection")?;
+    milvus.store.ctl(&["put", &format!("by-dev/meta/datacoord-meta/next-task/{id}/1"), "of tomorrow"]).map(drop)
+}
