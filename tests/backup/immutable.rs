@@ -131,6 +131,9 @@ fn locks_are_extended_and_an_archive_returns_from_behind_delete_markers() -> Res
     }
     milvus.backup_ok("verify --read-data")?;
     let first_locks = lock_ends(&minio)?;
+    // this user may set locks, but not read them
+    ensure!(milvus.backup_ok("show")?.contains("may not be locked"));
+    configure_as("root", "compliance", 1)?;
     assert_says!(milvus.backup_ok("show")?, "older_files_unprotected");
 
     // with another length, every file is due

@@ -32,8 +32,8 @@ const FLAGS_OF: [(&str, &[&str]); 13] = [
     ("crates/cli/src/backup/", &["backup", "serve"]),
 ];
 
-/// No help names them: `init` passes them to its agent.
-const HIDDEN_FLAGS: [&str; 2] = ["--inside", "--for-init"];
+/// No help names them: `init` passes the first two to its agent, and of the last only the default is supported.
+const HIDDEN_FLAGS: [&str; 3] = ["--inside", "--for-init", "--snapshot_source"];
 
 /// A command ends with its quotation, its sentence or its line.
 static COMMAND: LazyLock<Regex> = LazyLock::new(|| {
