@@ -169,6 +169,9 @@ mod tests {
         assert!(why("> # mine\n> name: a").contains("quoted message"));
         let secret = why("hunter2");
         assert!(secret.contains("no settings") && !secret.contains("hunter2"), "{secret}");
+        assert!(why("[10:42] Anna: # mine\nname: a").contains("chat"));
+        let pasted = parse_data::<IgnoredAny>("a:\n  b:\u{a0}c\n  d: e").unwrap_err().to_string();
+        assert!(pasted.contains("no-break space"), "{pasted}");
         assert!(why("name: @home").contains("in quotes"));
         assert!(why("name:\u{a0}a").contains("no-break space"));
         let data: Settings = parse_data("{\n\t\"name\": \"a\u{a0}b\"\n}").unwrap();

@@ -1,6 +1,7 @@
 //! Words the errors of the parser for users. No message quotes a value, which may be a secret in the wrong place.
 
-use serde_path_to_error::Path;
+use serde::de::IgnoredAny;
+use serde_path_to_error::{Path, Segment};
 use serde_saphyr::granit_parser::ErrorKind::RecursionLimitExceeded;
 use serde_saphyr::{Error as Fault, ExternalMessageSource, MessageFormatter, UserMessageFormatter};
 
@@ -21,25 +22,28 @@ pub(super) fn explain(text: &str, fault: &Fault, path: &Path) -> Error {
         ));
     }
 
-    match node::read(text) {
-        // probably, the path is wrong
-        Ok(Node::Scalar { kind, .. }) if kind != Kind::Null => {
-            Error::Invalid("the file has no settings: no line has the form `key: value`".into())
-        }
+    match serde_saphyr::from_str_with_options::<IgnoredAny>(text, super::options()) {
         Err(Fault::MultipleDocuments { .. }) => {
             let advice = "keep only one of the parts separated by `---`";
-            Flaw::new(None, "there is more than one document in the file", advice).into()
+            return Flaw::new(None, "there is more than one document in the file", advice).into();
         }
-        Err(fault @ (Fault::ExternalMessage { .. } | Fault::UnknownAnchor { .. })) => explain_syntax(text, &fault),
-        _ => {
-            // an unknown key is the end of its own path
-            let is_unknown = matches!(fault.original_error(), Fault::SerdeUnknownField { .. });
-            let known = path.iter().take(path.iter().len().saturating_sub(is_unknown.into()));
-            let key = known.map(ToString::to_string).collect::<Vec<_>>().join(".").replace(".[", "[");
-            let separator = if key.is_empty() { "" } else { ": " };
-            Error::Invalid(format!("{key}{separator}{}{place}", describe(fault.original_error())))
+        Err(fault @ (Fault::ExternalMessage { .. } | Fault::UnknownAnchor { .. })) => {
+            return explain_syntax(text, &fault);
         }
+        _ => {}
     }
+    // probably, the path is wrong
+    if matches!(node::read(text), Ok(Node::Scalar { kind, .. }) if kind != Kind::Null) {
+        return Error::Invalid("the file has no settings: no line has the form `key: value`".into());
+    }
+
+    // an unknown key is the end of its own path
+    let is_unknown = matches!(fault.original_error(), Fault::SerdeUnknownField { .. });
+    let known = path.iter().take(path.iter().len().saturating_sub(is_unknown.into()));
+    let names = known.filter(|segment| !matches!(segment, Segment::Unknown)).map(ToString::to_string);
+    let key = names.collect::<Vec<_>>().join(".").replace(".[", "[");
+    let separator = if key.is_empty() { "" } else { ": " };
+    Error::Invalid(format!("{key}{separator}{}{place}", describe(fault.original_error())))
 }
 
 fn is_over_limit(fault: &Fault) -> bool {
@@ -55,7 +59,7 @@ fn is_over_limit(fault: &Fault) -> bool {
 }
 
 fn explain_syntax(text: &str, fault: &Fault) -> Error {
-    if let Some(flaw) = flaws::of_yaml(text) {
+    if let Some(flaw) = flaws::of_yaml(text).or_else(|| flaws::settings(text).err()) {
         return flaw.into();
     }
     let line = fault.location().and_then(|at| text.lines().nth(usize::try_from(at.line()).ok()?.checked_sub(1)?));
