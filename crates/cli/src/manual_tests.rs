@@ -66,7 +66,8 @@ fn each_example_of_settings_is_loaded() {
 fn each_setting_that_the_manual_names_exists() {
     let pages = list_pages();
     let (_, reference) = pages.iter().find(|(page, _)| page.ends_with("reference/settings.md")).unwrap();
-    let exists = |key: &str| reference.contains(&format!("\n| `{key}` |"));
+    // `crate::config` replaces `milvus.config` before a struct sees it
+    let exists = |key: &str| key == "milvus.config" || reference.contains(&format!("\n| `{key}` |"));
 
     let mut count = 0;
     // these name the settings of other files, or settings that were removed
@@ -75,8 +76,9 @@ fn each_setting_that_the_manual_names_exists() {
     for (page, text) in pages.iter().filter(|(page, _)| !is_of_others(page)) {
         for quoted in text.split('`').skip(1).step_by(2) {
             let key = quoted.split([':', ' ']).next().unwrap_or_default();
-            let is_file = key.ends_with(".yaml");
-            if key.split_once('.').is_some_and(|(section, _)| exists(section)) && !is_file {
+            let is_file_or_annotation =
+                [".yaml", ".env", ".db"].iter().any(|end| key.ends_with(end)) || key.contains('/');
+            if key.split_once('.').is_some_and(|(section, _)| exists(section)) && !is_file_or_annotation {
                 let key = key.replace("milvus.bucket.", "archive.").replace("replicas.archive.", "archive.");
                 assert!(exists(&key), "{page}: there is no setting {key}");
                 count += 1;

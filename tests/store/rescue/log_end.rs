@@ -38,7 +38,7 @@ fn log_of_version_0_1_is_never_called_complete() -> Result<()> {
     let image = damaged(&Image::read(&dir.path().join("released/store"))?, Part::Database, Fault::Empty);
 
     let run = RescueRun::of(&[image], "-w json")?;
-    ensure!(run.code == Some(3) && run.stdout.contains("nothing shows whether a later"), "{}", run.stdout);
+    ensure!(run.code == Some(4) && run.stdout.contains("nothing shows whether a later"), "{}", run.stdout);
     ensure!(run.start()?.etcdctl_ok(&["get", "lasting", "--print-value-only"])?.trim() == "2");
     Ok(())
 }

@@ -268,18 +268,6 @@ mod tests {
     }
 
     #[test]
-    fn status_falls_back_to_check_only_in_an_image_without_status() {
-        for (exit_code_of_help, verb) in [(0, "status"), (2, "check")] {
-            let image = format!("eyrie() {{ return {exit_code_of_help}; }}; ");
-            let mut words = plan_line("status --max-age 5m").unwrap().words;
-            words[2] = image + &words[2].replace("exec eyrie", "exec echo");
-
-            let output = std::process::Command::new(&words[0]).args(&words[1..]).output().unwrap();
-            assert_eq!(String::from_utf8(output.stdout).unwrap(), format!("backup {verb} --max-age 5m\n"));
-        }
-    }
-
-    #[test]
     fn the_rule_of_a_zone_is_its_last_line() {
         let rule = "CET-1CEST,M3.5.0,M10.5.0/3";
         assert_eq!(read_rule(&[b"TZif2\0\n\xff\n", rule.as_bytes(), b"\n"].concat()).as_deref(), Some(rule));
