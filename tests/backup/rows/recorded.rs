@@ -189,7 +189,7 @@ fn an_archive_of_an_earlier_release_that_did_not_know_one_key_is_complete() -> R
     scene.backup("take")?;
     let report_unknown = |key: &str| {
         let cause = format!("the metadata is not understood, so objects may be missing: unknown key `{key}`");
-        let hole = json!({"from": 1, "to": null, "cause": cause, "objects": [], "count": 0});
+        let hole = json!({"from": 1, "to": null, "cause": cause, "objects": [], "count": 1});
         append_record(&scene.machine.path("archive"), json!({ "hole_found": hole }))
     };
     report_unknown("by-dev/meta/idTimestamp")?;

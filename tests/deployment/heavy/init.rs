@@ -118,7 +118,7 @@ fn the_agent_of_another_milvus_at_the_same_address_is_no_protection() -> Result<
     first.end_agent()?;
     second.end_agent()?;
     for is_restarted in [false, true] {
-        let imitation = imitate_agent_that_exits(&first, status.replace("backup_id", "unknown"), is_restarted)?;
+        let imitation = imitate_agent_that_exits(&first, status.clone(), is_restarted)?;
         let printed = first.backup(&init, 1)?;
         if let Some(mut successor) = imitation.join().expect("the imitation has panicked")? {
             successor.wait()?;
@@ -131,7 +131,7 @@ fn the_agent_of_another_milvus_at_the_same_address_is_no_protection() -> Result<
 }
 
 /// Starts a process that looks like the machine's agent. The process exits as soon as the port 9180 is asked for the
-/// `status`, which stands for that of another agent. The thread returns the restarted process.
+/// `status`, which is that of a healthy agent. The thread returns the restarted process.
 fn imitate_agent_that_exits(
     machine: &Machine,
     status: String,
