@@ -20,6 +20,7 @@ from typing import Any
 import milvus_journal
 from pymilvus import DataType, MilvusClient
 
+from . import imports
 from .advice import Operator
 from .application import Application
 from .comparison import Catalog, compare, take_catalog
@@ -52,6 +53,7 @@ def draw_parts(rng: Random) -> list[Part]:
 
 
 def lose_and_recover(app: Application, operator: Operator, parts: list[Part], doomed_next: list[Part]) -> None:
+    unfinished = imports.leave_uncommitted(app)
     began_ms = now_ms()
     with write_journal():
         catalog = take_catalog(app)
@@ -59,6 +61,7 @@ def lose_and_recover(app: Application, operator: Operator, parts: list[Part], do
         app.deployment.disturb_broker(app.rng)
         protected_ms = now_ms()
         operator.wait_until_protected(protected_ms)
+        unfinished += imports.leave_running(app)
         if app.deployment.compacts_before_loss:
             begin_compactions(app)
         for index, part in enumerate(parts):
@@ -79,7 +82,7 @@ def lose_and_recover(app: Application, operator: Operator, parts: list[Part], do
         assert ("mq.enablePursuitMode: false" in report) == (app.release < (2, 4, 6))
     if names := find_collections_with_resends(report):
         milvus_journal.mark_as_resent(JOURNAL, names, disturbed_ms, protected_ms)
-    check_recovered(app, operator, catalog, kept_ms, doomed_next, find_end_of_row_log(report))
+    check_recovered(app, operator, catalog, kept_ms, doomed_next, find_end_of_row_log(report), unfinished)
 
 
 def begin_compactions(app: Application) -> None:
@@ -147,13 +150,23 @@ def find_end_of_row_log(report: str) -> int | None:
 
 
 def check_recovered(
-    app: Application, operator: Operator, catalog: Catalog, kept_ms: int, doomed: list[Part], log_end_ms: int | None = None
+    app: Application,
+    operator: Operator,
+    catalog: Catalog,
+    kept_ms: int,
+    doomed: list[Part],
+    log_end_ms: int | None = None,
+    unfinished: list[imports.Import] | None = None,
 ) -> None:
     """Rows that Milvus replays wrongly can stay visible until a flush and a restart."""
     app.restart_milvus()
     app.flush_collections()
     app.restart_milvus(outlives_store=Part.STORE in doomed)
-    compare(app, catalog, app.collections)
+    compare(app, catalog, [])
+    imports.settle(app, unfinished or [])
+    compare(app, take_catalog(app), app.collections)
+    if committed := imports.commit_all(app, unfinished or []):
+        compare(app, take_catalog(app), committed)
     if log_end_ms is not None:
         retry(lambda: milvus_journal.mark_flushed_as_failed(JOURNAL, max(log_end_ms, kept_ms)))
     check_journal(kept_ms)

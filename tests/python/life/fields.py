@@ -16,6 +16,8 @@ from .embedder import DIM
 
 Release = tuple[int, ...]
 ALWAYS: Release = ()
+# Milvus 3.0.6 has such arrays only in structs.
+NULL_ELEMENTS_SINCE: Release = (3, 0, 8)
 
 
 @dataclass(frozen=True)
@@ -150,6 +152,8 @@ class Field:
     type_name: str
     options: dict[str, Any] = field(default_factory=dict)
     element: str | None = None
+    # Of a struct, those beside `label` and `part`.
+    members: list["Field"] = field(default_factory=list)
 
     @property
     def type(self) -> FieldType:
@@ -171,13 +175,19 @@ class Field:
 
         struct = MilvusClient.create_struct_field_schema()
         struct.add_field("label", DataType.VARCHAR, max_length=64).add_field("part", DataType.FLOAT_VECTOR, dim=DIM)
+        for member in self.members:
+            data_type, member_options = member.describe()
+            struct.add_field(member.name, data_type, **member_options)
         return DataType.ARRAY, options | {"element_type": DataType.STRUCT, "struct_schema": struct}
 
     def draw_value(self, rng: Random) -> Any:
         if self.options.keys() & {"nullable", "default_value"} and rng.random() < 0.3:
             return None
         if self.element:
-            return [SCALARS[self.element].draw(rng) for _ in range(self.type.draw(rng))]
+            elements = [SCALARS[self.element].draw(rng) for _ in range(self.type.draw(rng))]
+            return [None if "element_nullable" in self.options and rng.random() < 0.3 else one for one in elements]
+        if self.members:
+            return [one | {member.name: member.draw_value(rng) for member in self.members} for one in self.type.draw(rng)]
         return self.type.draw(rng)
 
 
@@ -190,7 +200,16 @@ def draw_field(rng: Random, release: Release, name: str, types: dict[str, FieldT
         drawn.options["nullable"] = True
     if release >= (2, 5) and type_name in SCALARS and rng.random() < 0.3:
         drawn.options["default_value"] = drawn.type.draw(rng)
+    if release >= NULL_ELEMENTS_SINCE and drawn.element and rng.random() < 0.6:
+        drawn.options["element_nullable"] = True
     return drawn
+
+
+def draw_members(rng: Random, release: Release) -> list[Field]:
+    """An array in a struct is stored as an array of arrays."""
+    if release < NULL_ELEMENTS_SINCE:
+        return []
+    return [draw_field(rng, release, "marks", {"ARRAY": COMPOUNDS["ARRAY"]}), Field("note", "INT16", {"nullable": True})]
 
 
 def check_types() -> None:

@@ -5,7 +5,7 @@ from random import Random
 from typing import Any
 
 from . import embedder
-from .fields import COMPOUNDS, SCALARS, STRUCT, TEXT, VECTORS, Field, Release, draw_field
+from .fields import COMPOUNDS, SCALARS, STRUCT, TEXT, VECTORS, Field, Release, draw_field, draw_members
 
 Values = dict[str, Any]
 TENANTS = 3
@@ -113,11 +113,12 @@ def draw_collection(
     # Only HNSW can keep tenants apart.
     is_isolated = has_partition_key and has(0.25, (2, 5))
     fields.append(Field("vector", "FLOAT_VECTOR") if is_isolated else draw_field(rng, release, "vector", VECTORS))
+    of_structs = {"nullable": True} if has(0.6, (3, 0)) else {}
     further = [
         (Field("terms", "SPARSE_FLOAT_VECTOR"), bool(fields[3].options) and has(0.6)),
         (Field("embedding", "FLOAT_VECTOR"), has(0.3, (2, 6))),
         (Field("hashes", "BINARY_VECTOR"), has(0.3, (3, 0))),
-        (Field("structs", "STRUCT", {"nullable": True} if has(0.6, (3, 0)) else {}), has(0.25, STRUCT.since)),
+        (Field("structs", "STRUCT", of_structs, members=draw_members(rng, release)), has(0.25, STRUCT.since)),
         (draw_field(rng, release, "second_vector", VECTORS), has(0.3, (2, 4))),
     ]
     fields += [one for one, is_drawn in further if is_drawn and not is_isolated][:2]

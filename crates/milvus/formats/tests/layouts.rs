@@ -84,9 +84,9 @@ fn what_is_not_known_is_named() {
     }
     assert_eq!(detect(&[USER, ("a/meta/session/version", "3.0.1")])[0].unknown_release(), None);
 
-    let reshard = ("a/meta/datacoord-meta/reshard-task/100", "");
-    let refused = detect(&[USER, reshard])[0].check().unwrap_err();
-    assert_eq!(refused, UnsupportedLayout::UnknownKeys { root: "a".into(), count: 1, first: reshard.0.into() });
+    let task = ("a/meta/datacoord-meta/next-task/100", "");
+    let refused = detect(&[USER, task])[0].check().unwrap_err();
+    assert_eq!(refused, UnsupportedLayout::UnknownKeys { root: "a".into(), count: 1, first: task.0.into() });
 
     let refused = detect(&[("a/meta/session/rootcoord", SESSION), ("a/meta/session/id", "3")])[0].check().unwrap_err();
     assert_eq!(refused, UnsupportedLayout::MetadataElsewhere { root: "a".into() });

@@ -37,7 +37,7 @@ LOCAL_METHODS = {
 
 def check_methods() -> None:
     changing = {name for name in dir(MilvusClient) if not name.startswith(("_", *READING_PREFIXES))} - LOCAL_METHODS
-    # Imports are only in `pymilvus.utility`, and only the client 3.0 drops a field or adds an array of structs.
-    changing |= {"do_bulk_insert", "drop_collection_field", "add_collection_struct_field"}
+    # Imports are only in `pymilvus.utility` and the REST API, and only the client 3.0 changes a schema in these ways.
+    changing |= {"do_bulk_insert", "commit_import", "drop_collection_field", "add_collection_struct_field", "add_struct_member"}
     unknown = (changing - LEFT_OUT_OF_CLIENT_3) ^ (CALLS.keys() | LEFT_OUT.keys())
     assert not unknown, f"only the client or only this test has these calls: {unknown}"

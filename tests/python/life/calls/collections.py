@@ -5,8 +5,9 @@ from contextlib import nullcontext
 from .. import embedder
 from ..application import PROPERTIES, Application, NotNow
 from ..comparison import list_grants
-from ..fields import COMPOUNDS, SCALARS, VECTORS, Field, draw_field
+from ..fields import COMPOUNDS, NULL_ELEMENTS_SINCE, SCALARS, VECTORS, Field, draw_field
 from ..known_faults import REVIVES_DROPPED_FUNCTIONS_SINCE, STORES_ALTERED_PROPERTIES_SINCE
+from ..model import Collection
 from .deck import call
 
 DATABASE_PROPERTY = "database.max.collections"
@@ -117,6 +118,24 @@ def add_collection_struct_field(app: Application) -> object:
         arguments = field.name, options["struct_schema"], options["max_capacity"]
         app.call(collection, "add_collection_struct_field", *arguments, nullable=True)
         app.create_index(collection, field)
+    return f"{collection} {field}"
+
+
+@call(NULL_ELEMENTS_SINCE)
+def add_struct_member(app: Application) -> object:
+    def list_structs(collection: Collection) -> list[Field]:
+        return [field for field in collection.fields if field.type_name == "STRUCT"]
+
+    collection = app.choose_collection(list_structs)
+    field = app.choose(list_structs(collection))
+    member = Field(app.make_name("member"), app.choose(SCALARS), {"nullable": True})
+    data_type, options = member.describe()
+    app.call(collection, "add_collection_field", f"{field.name}[{member.name}]", data_type, **options)
+
+    field.members.append(member)
+    for row in collection.rows.values():
+        if structs := row.values.get(field.name):
+            row.values[field.name] = [struct | {member.name: None} for struct in structs]
     return f"{collection} {field}"
 
 

@@ -3,6 +3,7 @@
 from pymilvus import BulkInsertState, connections, utility
 from pymilvus.client.call_context import CallContext
 
+from .. import imports
 from ..application import Application, NotNow
 from ..deployment import ADDRESS
 from ..host import TIMEOUT_SECS, retry
@@ -80,6 +81,14 @@ def do_bulk_insert(app: Application) -> object:
     # Queries see imported rows after the next load.
     app.call(collection, "release_collection")
     return collection
+
+
+@call(imports.COMMITS_SINCE)
+def commit_import(app: Application) -> object:
+    begun = imports.begin(app)
+    begun.wait_for("Uncommitted")
+    begun.commit(app)
+    return begun.collection
 
 
 @call((2, 6, 11), weight=0.3)

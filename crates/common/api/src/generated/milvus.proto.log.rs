@@ -36,7 +36,7 @@ pub struct CreateCollectionHeader {
     #[prost(int64, tag = "3")]
     pub db_id: i64,
 }
-#[derive(Clone, PartialEq, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateCollectionBody {
     #[prost(message, optional, tag = "1")]
     pub base: ::core::option::Option<MsgBase>,

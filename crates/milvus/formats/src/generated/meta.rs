@@ -437,7 +437,8 @@ pub struct ImportTask {
     #[prost(int64, repeated, tag = "10")]
     pub sorted_segment_ids: ::prost::alloc::vec::Vec<i64>,
 }
-#[derive(serde::Serialize, Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(serde::Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ImportTaskV3 {
     #[prost(int64, tag = "1")]
     pub job_id: i64,
@@ -445,7 +446,8 @@ pub struct ImportTaskV3 {
     #[prost(int64, tag = "8")]
     pub segment_id: i64,
 }
-#[derive(serde::Serialize, Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(serde::Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PreImportTask {
     #[prost(int64, tag = "1")]
     pub job_id: i64,

@@ -304,7 +304,11 @@ mod tests {
     #[test]
     fn every_format_is_read_and_moved() {
         for format in FORMATS {
-            let bytes = written(format, 2);
+            let mut bytes = written(format, 2);
+            if format >= FIRST_WITH_CONTAINER {
+                let bare = SegmentFile::read(&bytes, FIRST_WITH_CONTAINER - 1).unwrap();
+                bytes = in_container(&bare.schema, bare.record, [7; 16]).unwrap();
+            }
             let file = SegmentFile::read(&bytes, format).unwrap();
             assert_eq!((file.rows(), file.files().len()), (5, 5), "format {format}");
             let same = SegmentFile::read(&bytes, format).unwrap().moved(&|_| None).unwrap();
@@ -328,7 +332,7 @@ mod tests {
         let bytes = written(4, 2);
         assert!(SegmentFile::read(&bytes[..bytes.len() - 1], 4).is_err());
         assert!(SegmentFile::read(&[&bytes[..], b"x"].concat(), 4).unwrap_err().cause.contains("1 extra bytes"));
-        assert!(SegmentFile::read(&bytes, 6).unwrap_err().cause.contains("format 6"));
+        assert!(SegmentFile::read(&bytes, 7).unwrap_err().cause.contains("format 7"));
         assert!(SegmentFile::read(b"", 4).is_err());
     }
 }
