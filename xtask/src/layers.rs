@@ -79,6 +79,7 @@ const AGENT_ORDER: &[&[&str]] = &[
         "milvus_watch",
         "monitor",
         "notify",
+        "release_watch",
         "replicas",
         "run",
         "status",

@@ -187,7 +187,7 @@ async fn restore_to_memory(archive: &Bucket, at: PointInTime) -> (RestoreReport,
 
 #[tokio::test]
 async fn while_a_key_is_of_an_unknown_kind_everything_below_the_root_is_archived_and_restored() {
-    const TASK: &str = "by-dev/meta/datacoord-meta/reshard-task/7";
+    const TASK: &str = "by-dev/meta/datacoord-meta/next-task/7";
     let mut etcd = Etcd::start().await;
     let milvus = Bucket::memory();
     let archive = Bucket::memory();
