@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::installation::Installation;
 
-pub(crate) const RECORDING_OF_3_0_8: &str = "3.0.8-imports-rocksmq";
+const RECORDING_OF_3_0_8: &str = "3.0.8-imports-rocksmq";
 const OWN_ROWS: u64 = 10;
 const IMPORTED_ROWS: u64 = 20;
 /// The states of a job whose rows belong to its collection: completed and committing.
@@ -33,7 +33,7 @@ fn an_import_of_milvus_3_0_8_counts_from_its_commit_on() -> Result<()> {
 }
 
 #[test]
-fn the_new_schemas_and_snapshots_of_milvus_3_0_8_cause_no_doubt() -> Result<()> {
+fn an_export_has_the_new_schemas_of_milvus_3_0_8() -> Result<()> {
     let milvus = Installation::unpack(RECORDING_OF_3_0_8)?;
     milvus.replay_with_backups()?;
 
@@ -43,12 +43,6 @@ fn the_new_schemas_and_snapshots_of_milvus_3_0_8_cause_no_doubt() -> Result<()> 
     let schema = &meta["collection_backups"][0]["schema"];
     assert_eq!(schema["fields"][2]["element_nullable"], true, "{schema}");
     ensure!(schema["struct_array_fields"][0]["fields"][1]["type_schema"].is_string(), "{schema}");
-
-    let moved = "--data-dir new --to-bucket ./moved --to-queue rocksmq:///nowhere --dry-run";
-    let plan = milvus.event(&format!("restore {moved}"), "plan")?;
-    assert_eq!(plan["warnings"], Value::Array(Vec::new()));
-    ensure!(!plan.to_string().contains("nightly"), "the snapshot is left out: {plan}");
-    ensure!(!milvus.backup("ls")?.contains("import_v3"));
     Ok(())
 }
 

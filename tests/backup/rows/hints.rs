@@ -38,7 +38,7 @@ fn flushed_deletes_and_indexes_in_the_working_directory_are_no_damage() -> Resul
 }
 
 #[test]
-fn any_sizes_counts_and_unknown_fields_leave_the_backup_complete() -> Result<()> {
+fn any_sizes_and_counts_leave_the_backup_complete() -> Result<()> {
     let mut rng = Rng::from_env();
     for _ in 0..if std::env::var_os("EYRIE_LONG").is_some() { 30 } else { 2 } {
         let scene = Scene::unpack(RECORDING, false)?;
@@ -54,6 +54,25 @@ fn any_sizes_counts_and_unknown_fields_leave_the_backup_complete() -> Result<()>
         assert_says!(scene.backup("heal")?, "healed");
     }
     Ok(())
+}
+
+#[test]
+fn with_an_unknown_field_of_segments_every_file_is_restored_but_nothing_is_called_complete() -> Result<()> {
+    let scene = Scene::unpack(RECORDING, false)?;
+    change_values(&scene.machine.path("milvus"), |key, value| {
+        Ok(if key.contains("/s/") { Message(value).bytes(901, "of a later release").0 } else { value })
+    })?;
+    scene.put_revisions_around("before", "before_changes")?;
+    scene.backup("take")?;
+
+    let (is_fine, check) = scene.machine.try_run("eyrie backup heal --dry-run --config eyrie.yaml")?;
+    ensure!(!is_fine && check.contains("field 901"), "{check}");
+    let report = scene.backup("restore --data-dir new --to-bucket ./objects --empty-queue")?;
+    ensure!(report.contains("UNKNOWN"), "{report}");
+    scene
+        .machine
+        .run(&format!("diff -r objects/insert_log/{INDEXED_ID} milvus/objects/insert_log/{INDEXED_ID}"))
+        .map(drop)
 }
 
 #[test]
@@ -158,21 +177,19 @@ fn change_value(key: &str, value: Vec<u8>, rng: &mut Rng) -> Result<Vec<u8>> {
     Ok(if is_in(&["binlog", "deltalog", "statslog", "bm25log"]) {
         let FieldLogs { field, logs } = FieldLogs::decode(&value[..])?;
         let logs = logs.into_iter().map(|log| change_fields(log, &HINTS_OF_LOG, rng)).collect();
-        change_fields(FieldLogs { field, logs }.encode_to_vec(), &[], rng)
+        FieldLogs { field, logs }.encode_to_vec()
     } else if is_in(&["s"]) {
         change_fields(value, &HINTS_OF_SEGMENT, rng)
     } else if is_in(&["segment-index"]) {
         change_fields(value, &HINTS_OF_BUILD, rng)
-    } else if is_in(&["collection-info", "partitions", "fields", "field-index", "channel-cp", "broadcast-task"]) {
-        change_fields(value, &[], rng)
     } else {
         value
     })
 }
 
-/// Of a repeated number, the last one counts. Also adds two unknown fields.
+/// Of a repeated number, the last one counts.
 fn change_fields(value: Vec<u8>, numbers: &[u32], rng: &mut Rng) -> Vec<u8> {
-    let mut message = Message(value).number(900, rng.below(1 << 30)).bytes(901, "of a later release");
+    let mut message = Message(value);
     for field in numbers {
         message = match rng.below(5) {
             0 => message,

@@ -225,6 +225,21 @@ fn record_imports_with_milvus_home() -> Result<()> {
     record_one("milvus_imports_recording.py", &file, storage, &["DATACOORD_IMPORT_ENABLEIMPORTV3=true"])
 }
 
+#[test]
+fn the_imports_and_the_snapshot_of_milvus_3_0_8_are_understood_and_moved() -> Result<()> {
+    let scene = Scene::unpack("3.0.8-imports-rocksmq", true)?;
+    for side in ["before", "from"] {
+        scene.put_revisions(side)?;
+        scene.backup("take")?;
+    }
+    ensure!(!scene.backup("ls")?.contains("import_v3"));
+
+    scene.create_bucket("moved")?;
+    let report = scene.backup("restore --data-dir new --to-bucket s3://moved --to-bucket-root other --empty-queue")?;
+    ensure!(report.contains("Restored and verified") && !report.contains("understand"), "{report}");
+    scene.machine.run("eyrie mirror s3://moved moved && find moved/other/snapshots -name '*.avro' | grep .").map(drop)
+}
+
 pub(super) fn record_one(script: &str, file: &str, storage: Storage, variables: &[&str]) -> Result<()> {
     let mut machine = Machine::new("unused", "unused")?;
     let minio = Minio::start(&machine.path(""), &machine.place)?;
