@@ -9,9 +9,8 @@ use crate::installation::Installation;
 fn an_unknown_key_of_one_collection_is_named_before_a_loss_and_ends_every_claim_about_it() -> Result<()> {
     let milvus = Installation::unpack("2.6.3-rocksmq")?;
     milvus.replay_with_backups()?;
-    let restore =
-        |name: &str| milvus.backup(&format!("restore --data-dir {name} --to-bucket ./{name}-bucket --empty-queue"));
-    ensure!(restore("before")?.contains("Restored and verified"));
+    let report = milvus.backup("restore --data-dir before --to-bucket ./before-bucket --empty-queue")?;
+    ensure!(report.contains("Restored and verified"), "{report}");
 
     add_unknown_key(&milvus, "birds")?;
     milvus.backup("take")?;
@@ -24,7 +23,12 @@ fn an_unknown_key_of_one_collection_is_named_before_a_loss_and_ends_every_claim_
     ensure!(code == 1 && export.contains("does not understand the key"), "{export}");
     milvus.backup("export --collection texts --to exported --name understood")?;
 
-    let report = restore("after")?;
+    let (_, drill) = milvus.try_backup("drill")?;
+    let (_, status) = milvus.try_backup("status --max-age 3650d")?;
+    ensure!(!drill.contains("drill succeeded") && status.contains("the rows are UNKNOWN"), "{drill}{status}");
+
+    let (code, report) = milvus.try_backup("restore --data-dir after --to-bucket ./after-bucket --empty-queue")?;
+    assert_eq!(code, 3, "{report}");
     ensure!(report.contains("the result is UNKNOWN") && !report.contains("Restored and verified"), "{report}");
     ensure!(report.split_whitespace().collect::<Vec<_>>().join(" ").contains("imports of default.birds are right"));
     Ok(())

@@ -67,8 +67,9 @@ fn with_an_unknown_field_of_segments_every_file_is_restored_but_nothing_is_calle
 
     let (is_fine, check) = scene.machine.try_run("eyrie backup heal --dry-run --config eyrie.yaml")?;
     ensure!(!is_fine && check.contains("field 901"), "{check}");
-    let report = scene.backup("restore --data-dir new --to-bucket ./objects --empty-queue")?;
-    ensure!(report.contains("UNKNOWN"), "{report}");
+    let restore = "eyrie backup restore --data-dir new --to-bucket ./objects --empty-queue --config eyrie.yaml";
+    let (is_fine, report) = scene.machine.try_run(restore)?;
+    ensure!(!is_fine && report.contains("UNKNOWN"), "{report}");
     scene
         .machine
         .run(&format!("diff -r objects/insert_log/{INDEXED_ID} milvus/objects/insert_log/{INDEXED_ID}"))

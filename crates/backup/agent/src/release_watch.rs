@@ -23,7 +23,7 @@ struct Watcher<'w> {
     section: &'w MilvusSection,
     monitor: &'w Monitor,
     reporter: &'w Reporter,
-    /// The file with the releases that an agent saw first. Before the first drill, only a change from them counts.
+    /// The file with the releases that an agent saw first. Until a drill names its releases, only a change from them counts.
     path: PathBuf,
     /// The releases for which this process has asked, or has said why it cannot.
     handled: BTreeSet<String>,
@@ -53,8 +53,8 @@ impl Watcher<'_> {
         if releases.names.is_empty() || releases.is_upgrading || releases.names == self.handled {
             return false;
         }
-        match find_last_drill(catalog) {
-            Some(drill) => drill.what.milvus_releases() != Some(&releases.names),
+        match find_last_drill(catalog).and_then(|drill| drill.what.milvus_releases()) {
+            Some(tested) => *tested != releases.names,
             None => self.find_first(&releases.names) != releases.names,
         }
     }

@@ -15,6 +15,9 @@ use super::{DONE, Exit, OrExit, Output};
 use crate::output::{describe_error, is_verbose, out};
 use crate::progress::{self, Progress};
 
+/// Everything is written, but this release does not understand enough to verify it.
+const UNKNOWN: i32 = 3;
+
 /// Gets the plan before anything is written, and may refuse it.
 pub(super) type Confirm<'a> = &'a dyn Fn(&RestorePlan) -> Result<()>;
 
@@ -112,8 +115,9 @@ async fn plan_and_run(
             }
             // Dropping the report deletes the restore marker. It comes last, so that an interrupted command can be run
             // again.
+            let code = if report.has_doubt() { UNKNOWN } else { DONE };
             drop(report);
-            std::process::exit(DONE)
+            std::process::exit(code)
         }
         // the same command would fail again; the error names another
         Err(error) if error.kind == ErrorKind::Damaged => Err(error).or_fail(output),

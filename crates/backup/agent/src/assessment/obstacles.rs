@@ -21,9 +21,15 @@ pub async fn warn_of_obstacles(config: &Config, roots: &[Roots]) -> Vec<ShownWar
     let mut warnings = Vec::new();
     for roots in roots {
         let mut reader = CatalogReader::new(roots);
-        // What one release writes, it writes in many keys. So a part of very many keys still shows it.
-        let _ = tokio::time::timeout(STORE_READ_LIMIT, read_keys(config, roots, &mut reader)).await;
-        warnings.extend(describe(&reader.finish()));
+        let read = tokio::time::timeout(STORE_READ_LIMIT, read_keys(config, roots, &mut reader)).await;
+        let catalog = reader.finish();
+        warnings.extend(describe(&catalog));
+        if read.is_err() && !catalog.collections.is_empty() {
+            warnings.push(ShownWarning {
+                sentence: "Milvus has too many keys to check here whether Eyrie understands them all".into(),
+                next: advice!("after each upgrade of Milvus, run `{}`", command!("drill")).to_string(),
+            });
+        }
     }
     warnings
 }

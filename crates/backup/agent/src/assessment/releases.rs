@@ -42,7 +42,7 @@ impl MilvusReleases {
         if self.names.is_empty() {
             return None;
         }
-        let Some(drill) = last.filter(|drill| drill.ok) else { return Some(false) };
+        let Some(drill) = last.filter(|drill| drill.ok && !drill.has_doubt()) else { return Some(false) };
         drill.milvus_releases().map(|tested| *tested == self.names)
     }
 

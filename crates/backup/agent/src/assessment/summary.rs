@@ -322,7 +322,17 @@ impl Situation<'_> {
 
     /// A failed drill is a finding, and a backup without any drill says so.
     fn warn_of_release(&self) -> Option<ShownWarning> {
-        let drill = &self.find_last_drill().filter(|_| self.is_release_tested() == Some(false))?.what;
+        let drill = &self.find_last_drill()?.what;
+        if drill.has_doubt() {
+            let sentence =
+                "the last drill did not understand all that Milvus has stored, and could not verify the rows";
+            let next = format!("{} names the collections. Upgrade Eyrie", quote(command!("drill")));
+            return Some(ShownWarning { sentence: sentence.into(), next });
+        }
+        if self.is_release_tested() != Some(false) {
+            return None;
+        }
+
         let sentence = format!(
             "no restore was tested since the change from {} to {}",
             name_releases(drill.milvus_releases().filter(|_| drill.ok)?),
@@ -413,6 +423,7 @@ impl Situation<'_> {
                 let running = name_releases(&self.releases.names);
                 let result = match self.is_release_tested() {
                     _ if !drill.what.ok => "FAILED".to_owned(),
+                    _ if drill.what.has_doubt() => "copied everything, but the rows are UNKNOWN".to_owned(),
                     Some(true) => format!("succeeded, with {running}"),
                     Some(false) => format!("succeeded, but NOT with {running}"),
                     None if self.releases.names.is_empty() => "succeeded".to_owned(),

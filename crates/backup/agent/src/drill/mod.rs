@@ -231,6 +231,7 @@ impl Drill<'_> {
             checks: made.filter(|check| !is_failure || report.failed_checks.contains(check)).collect(),
             archive_bytes: self.catalog.totals().bytes,
             milvus_releases: report.milvus_releases.clone(),
+            has_doubt: report.has_doubt(),
         }
     }
 

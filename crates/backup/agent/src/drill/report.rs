@@ -146,6 +146,10 @@ impl DrillReport {
         self.ok && self.warnings.is_empty() && !has_compared_none && self.find_unresolved().is_none()
     }
 
+    pub(super) fn has_doubt(&self) -> bool {
+        self.warnings.iter().any(Warning::is_doubt)
+    }
+
     /// The result of a successful drill on one line.
     fn summary(&self) -> String {
         let rows =
@@ -193,6 +197,9 @@ impl fmt::Display for DrillReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let secs = |ms: Option<u64>| ms.map_or("-".into(), |ms| format!("{:.1} s", ms as f64 / 1000.0));
         let verdict = match (self.ok, self.lacks_key) {
+            (true, _) if self.has_doubt() => {
+                "The drill has copied everything, but whether the rows are right is UNKNOWN."
+            }
             (true, _) if self.comparison.as_ref().is_some_and(ComparisonReport::has_compared_none) => {
                 "The drill succeeded, but NO COLLECTION WAS COMPARED with the running Milvus."
             }

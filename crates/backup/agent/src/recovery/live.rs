@@ -127,6 +127,16 @@ impl LiveStore {
         all
     }
 
+    /// One line for each collection whose rows no count can verify.
+    pub(super) fn list_doubts(&self) -> Vec<String> {
+        let Some(layout) = &self.layout else { return Vec::new() };
+        let catalog = eyrie_milvus_formats::Catalog::read(&layout.roots, self.keys.iter());
+        let doubts = catalog.doubts.iter().filter(|(id, _)| catalog.collections.contains_key(id));
+        doubts
+            .map(|(id, doubt)| format!("{}: {}", eyrie_text::printable(catalog.name_of(id)), doubt.to_sentence()))
+            .collect()
+    }
+
     /// What a flush needs to know of each collection.
     pub(super) fn write_states(&self) -> Vec<WriteState> {
         let mut census = Census::default();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::config::Config;
-use eyrie_archive::findings::Loss;
+use eyrie_archive::findings::{Loss, Warning};
 use eyrie_archive::readers::{RENEW_EVERY, hold_for_recovery, release_for_recovery, renew_for_recovery};
 use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_catalog::{Revision, TimelineId};
@@ -180,6 +180,9 @@ impl Worker {
         let mut collections = match point.zip(plan.as_ref()) {
             Some((point, plan)) => {
                 let mut collections = Expected::of_plan(plan);
+                let mut doubts = plan.warnings.clone();
+                doubts.retain(Warning::is_doubt);
+                verified.failed.extend(doubts.lines());
                 if point.is_partial {
                     for loss in plan.not_restored.iter() {
                         let Loss::Objects(incomplete) = loss else { continue };
@@ -189,7 +192,11 @@ impl Worker {
                 }
                 collections
             }
-            None => LiveStore::read(&self.config, &self.order.root).await?.collections(),
+            None => {
+                let store = LiveStore::read(&self.config, &self.order.root).await?;
+                verified.failed.extend(store.list_doubts());
+                store.collections()
+            }
         };
         verified.failed.extend(self.find_damage(&mut collections).await);
 

@@ -4,6 +4,7 @@ use eyrie_catalog::catalog::Outage;
 use eyrie_catalog::record::{SegmentFault, WriteCheck};
 use eyrie_catalog::rows::RowGap;
 use eyrie_catalog::{Revision, SourceLoss, SourcePath, TimelineId, UnixMillis, Verdict};
+use eyrie_milvus_formats::broadcast::BroadcastKind;
 use eyrie_milvus_formats::logical::CollectionName;
 use eyrie_milvus_formats::snapshot_jobs::UnfinishedRestore;
 use eyrie_milvus_queues::{Preparation, QueueConfig};
@@ -81,6 +82,20 @@ pub enum Warning {
     Existing(Vec<String>),
     /// What Milvus's client or the diagnosis of `recover` has reported, in its words.
     Reported(String),
+}
+
+impl Warning {
+    /// Whether something that this release does not understand leaves the rows of a collection unknown.
+    #[must_use]
+    pub fn is_doubt(&self) -> bool {
+        match self {
+            Self::NotUnderstood { .. } | Self::Rows(RowWarning::UnknownReplayed(_) | RowWarning::UnknownLeftOut(_)) => {
+                true
+            }
+            Self::Change(warning) => matches!(warning.change.kind, BroadcastKind::Unknown(_)),
+            _ => false,
+        }
+    }
 }
 
 /// What happens to the objects that only unknown keys reference.

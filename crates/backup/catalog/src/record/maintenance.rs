@@ -120,6 +120,9 @@ pub struct DrillScope {
     /// The releases of Milvus that the restored keys name; empty if they name none, and in records of 0.4.0.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub milvus_releases: BTreeSet<String>,
+    /// Whether the rows of a collection stayed unknown, because the drill did not understand something.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_doubt: bool,
 }
 
 /// A check that a drill makes only on request.
@@ -155,6 +158,11 @@ impl Drilled {
     /// See [`DrillScope::milvus_releases`]; `None` if the record has none.
     pub fn milvus_releases(&self) -> Option<&BTreeSet<String>> {
         self.scope.as_ref().map(|scope| &scope.milvus_releases).filter(|names| !names.is_empty())
+    }
+
+    /// See [`DrillScope::has_doubt`].
+    pub fn has_doubt(&self) -> bool {
+        self.scope.as_ref().is_some_and(|scope| scope.has_doubt)
     }
 
     /// See [`DrillScope::checks`].

@@ -15,7 +15,7 @@ use eyrie_milvus_formats::broadcast::BroadcastKind;
 use eyrie_milvus_formats::ids::{CollectionId, HybridTs};
 use eyrie_milvus_formats::logical::meta::{CollectionBackup, SegmentBackup};
 use eyrie_milvus_formats::wal::{Body, LogMessage, LogPositions, NewLog, Replay, SegmentBuilder};
-use eyrie_milvus_formats::{Key, Roots};
+use eyrie_milvus_formats::{Doubt, Doubts, Key, Roots};
 use eyrie_source::limits::MILVUS_CLOCK_LEAD_MAX_MS;
 use eyrie_text::command;
 
@@ -79,6 +79,8 @@ struct Conversion<'a> {
     binlogs: BTreeMap<CollectionId, BTreeMap<String, Binlog>>,
     /// Messages of a type that cannot be converted.
     unknown: u64,
+    /// The collections with an unknown field in an insert or a delete.
+    doubts: Doubts,
     /// Deletes that may have followed the drop of the partition.
     doubtful: u64,
 }
@@ -325,9 +327,14 @@ impl Reader<'_> {
             unusable.push(RowWarning::UnknownLeftOut(conversion.unknown));
         }
         let has_gap = rows.warnings.iter().any(|warning| matches!(warning, RowWarning::Gap { .. }));
-        collections
-            .iter_mut()
-            .for_each(|collection| collection.verdict.omits_writes |= has_gap || !unusable.is_empty());
+        let has_unknown = unusable.iter().any(|warning| matches!(warning, RowWarning::UnknownLeftOut(_)));
+        for collection in collections.iter_mut() {
+            let of_field = conversion.doubts.of(id_of(collection)).map(Doubt::to_sentence);
+            let of_type = has_unknown.then(|| "this release of Eyrie does not understand a type of message".to_owned());
+            let verdict = &mut collection.verdict;
+            verdict.omits_writes |= has_gap || !unusable.is_empty();
+            verdict.doubt = verdict.doubt.take().or(of_field).or(of_type);
+        }
         let doubtful = (conversion.doubtful > 0).then_some(RowWarning::DeletesNearDrop(conversion.doubtful));
         if !names.is_empty() {
             let all = rows.warnings.iter().chain(&unusable).chain(&doubtful);
@@ -346,7 +353,17 @@ impl<'a> Conversion<'a> {
         let shards = rows.positions.shards.iter();
         let channels =
             shards.map(|shard| ((shard.physical.clone(), shard.collection), shard.channel.clone())).collect();
-        Self { archive, cut, channels, builder, file: None, binlogs: BTreeMap::new(), unknown: 0, doubtful: 0 }
+        Self {
+            archive,
+            cut,
+            channels,
+            builder,
+            file: None,
+            binlogs: BTreeMap::new(),
+            unknown: 0,
+            doubts: Doubts::default(),
+            doubtful: 0,
+        }
     }
 
     /// Converts all messages. Returns the first damaged file, if there is one; the result is useless then.
@@ -392,6 +409,7 @@ impl<'a> Conversion<'a> {
                 self.doubtful += written.count;
             }
         }
+        message.find_doubt().into_iter().for_each(|(collection, doubt)| self.doubts.add(collection, doubt));
         self.builder.add(channel, message)
     }
 

@@ -35,6 +35,9 @@ pub struct HealPlan {
     pub doubt_about_settings: Option<String>,
     /// Why the check is incomplete.
     pub unchecked: Vec<String>,
+    /// Why a segment that the request gives up may only seem to be damaged.
+    #[serde(skip)]
+    pub doubt_about_segment: Option<String>,
 }
 
 /// A file that comes from the archive.
@@ -98,6 +101,11 @@ impl HealPlan {
                 plan.add_copies(collection, segment, copies);
                 plan.add_losses(collection, segment, copies, request);
                 plan.add_doubts(collection, segment, copies);
+                if let Some(id) = segment.id.filter(|id| request.give_up_segments.contains(&id.0))
+                    && let Some(doubt) = checked.instances.iter().find_map(|one| one.catalog.doubts.of(collection.id?))
+                {
+                    plan.doubt_about_segment = Some(format!("refusing to drop segment {id}: {}", doubt.to_sentence()));
+                }
             }
         }
         plan
@@ -170,6 +178,9 @@ impl HealPlan {
                 return Err(Error::new(ErrorKind::Request, format!("refusing to drop segment {id}: {why}"))
                     .advise(format!("run the command without --give-up-segment {id}")));
             }
+        }
+        if let Some(doubt) = &self.doubt_about_segment {
+            return Err(Error::new(ErrorKind::Request, doubt).advise("use a release of Eyrie that knows this Milvus"));
         }
         match &self.doubt_about_settings {
             Some(doubt) if self.losses.iter().any(|loss| loss.accepted) => Err(Error::new(ErrorKind::Request, doubt)

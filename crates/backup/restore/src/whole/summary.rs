@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 use std::ops::RangeInclusive;
 
-use eyrie_archive::findings::{Loss, RowWarning, Warning};
+use eyrie_archive::findings::{Loss, Warning};
 use eyrie_milvus_formats::TransformReport;
-use eyrie_milvus_formats::broadcast::BroadcastKind;
 use eyrie_milvus_formats::catalog::CollectionState;
 use eyrie_milvus_formats::description::CollectionDescription;
 use eyrie_milvus_formats::history::grouped;
@@ -66,6 +65,11 @@ impl RestorePlan {
         let mut losses = self.summarize_losses();
         losses.extend(self.describe_end_of_rows(&losses));
         write_remarks(f, &self.warnings.lines(), ("Not restored:", &losses), &self.list_notes())
+    }
+
+    /// Whether the rows of a collection are unknown, because this release does not understand something.
+    pub fn has_doubt(&self) -> bool {
+        self.warnings.iter().any(Warning::is_doubt)
     }
 
     /// The collections that exist, the largest first.
@@ -152,11 +156,8 @@ impl RestoreReport {
                 None if self.metadata.is_empty() => {
                     let verified = plural(self.objects_verified, "object");
                     let copied = self.objects_copied;
-                    writeln!(
-                        f,
-                        "Restored and verified: {verified} of revision {revision} ({time}); {copied} had to be \
-                         copied."
-                    )?;
+                    let outcome = self.describe_outcome();
+                    writeln!(f, "{outcome}: {verified} of revision {revision} ({time}); {copied} had to be copied.")?;
                 }
                 None => {
                     writeln!(f, "{}: {}", self.describe_outcome(), self.describe_point())?;
@@ -183,12 +184,7 @@ impl RestoreReport {
     }
 
     fn describe_outcome(&self) -> &'static str {
-        let is_doubt = |warning: &Warning| match warning {
-            Warning::NotUnderstood { .. } | Warning::Rows(RowWarning::UnknownReplayed(_)) => true,
-            Warning::Change(warning) => matches!(warning.change.kind, BroadcastKind::Unknown(_)),
-            _ => false,
-        };
-        if self.warnings.iter().any(is_doubt) { "Copied, but the result is UNKNOWN" } else { "Restored and verified" }
+        if self.has_doubt() { "Copied, but the result is UNKNOWN" } else { "Restored and verified" }
     }
 
     fn write_steps(&self, f: &mut Formatter<'_>) -> fmt::Result {

@@ -177,6 +177,7 @@ fn owner_of(key: &Key) -> Option<CollectionId> {
         | Key::Field(id, _)
         | Key::StructField(id, _)
         | Key::Function(id, _)
+        | Key::Snapshot(id, _)
         | Key::FieldIndex(id, _) => Some(*id),
         Key::Segment(path) | Key::Logs(_, path, _) | Key::SegmentIndex(path, _) => Some(path.collection),
         _ => None,

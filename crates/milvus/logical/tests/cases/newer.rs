@@ -1,6 +1,7 @@
 //! Milvus 2.4 to 3.0: imports over REST, binlog lists, FlushAll and snapshot exports.
 
-use eyrie_milvus_formats::logical::{BackupName, CollectionName, Renames};
+use eyrie_milvus_formats::logical::manifest::FailedCollection;
+use eyrie_milvus_formats::logical::{BackupName, CollectionName, Manifest, Renames};
 use eyrie_milvus_formats::salvage::PrimaryKey;
 use eyrie_milvus_logical::create::{self, Format, Options};
 use eyrie_milvus_logical::restore::{self, Changes, Single, Without};
@@ -123,6 +124,20 @@ async fn an_export_with_l0_deletes_is_verified_only_by_a_release_that_keeps_them
 }
 
 /// The backup `one` is restored beside `birds` without a claim of success, and does not replace it.
+#[tokio::test]
+async fn a_collection_that_its_backup_calls_incomplete_replaces_nothing() {
+    let world = world_of_version("v2.6.12").await;
+    world.fake_milvus.add("birds", &[(10, 0)]).await;
+    world.created_as("one", Format::Auto).await;
+    let (bucket, key) = (world.clients.store.bucket(), BackupName::parse("one").unwrap().manifest());
+    let mut manifest = Manifest::read(&bucket.read(&key).await.unwrap()).unwrap();
+    let why = "it is missing 3 rows".into();
+    manifest.failed.push(FailedCollection { database: "default".into(), name: "birds".into(), why });
+    bucket.put(&key, manifest.to_bytes()).await.unwrap();
+
+    assert_doubted(&world).await;
+}
+
 async fn assert_doubted(world: &World) {
     let replace = restore::Options { drop_exist_collection: true, ..restore::Options::default() };
     let before = world.fake_milvus.rows();

@@ -127,14 +127,18 @@ pub(super) fn read_record<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error>
     // Prevents large allocations for corrupt lengths. This is a global setting; only the first call has an effect.
     max_allocation_bytes(MANIFEST_TEXT_BYTES_MAX);
     let record = if bytes.starts_with(CONTAINER) { read_container(bytes)?.1 } else { bare(bytes)? };
-    if let Some(name) = find_unknown_name(&record) {
-        return Err(Error::document(format!("this release does not know its field `{}`", name.escape_debug())));
-    }
+    refuse_unknown_names(&record, &|name| KNOWN_NAMES.contains(&name))?;
     from_value::<T>(&record).map_err(Error::of_document)
 }
 
-/// The first field of a record, at any depth, that is not empty and has none of the known names.
-fn find_unknown_name(value: &Value) -> Option<&str> {
+/// Fails if a field of a record, at any depth, is not empty and has none of the known names.
+pub(super) fn refuse_unknown_names(record: &Value, is_known: &dyn Fn(&str) -> bool) -> Result<(), Error> {
+    let Some(name) = find_unknown_name(record, is_known) else { return Ok(()) };
+    Err(Error::document(format!("this release does not know its field `{}`", name.escape_debug())))
+}
+
+fn find_unknown_name<'v>(value: &'v Value, is_known: &dyn Fn(&str) -> bool) -> Option<&'v str> {
+    let search = |inner| find_unknown_name(inner, is_known);
     let is_empty = |value: &Value| match value {
         Value::Null | Value::Boolean(false) | Value::Int(0) | Value::Long(0) => true,
         Value::String(text) => text.is_empty(),
@@ -145,13 +149,13 @@ fn find_unknown_name(value: &Value) -> Option<&str> {
         _ => false,
     };
     match value {
-        Value::Record(fields) => fields.iter().find_map(|(name, value)| match KNOWN_NAMES.contains(&name.as_str()) {
-            true => find_unknown_name(value),
+        Value::Record(fields) => fields.iter().find_map(|(name, value)| match is_known(name) {
+            true => search(value),
             false => (!is_empty(value)).then_some(name.as_str()),
         }),
-        Value::Array(items) => items.iter().find_map(find_unknown_name),
-        Value::Map(entries) => entries.values().find_map(find_unknown_name),
-        Value::Union(_, inner) => find_unknown_name(inner),
+        Value::Array(items) => items.iter().find_map(search),
+        Value::Map(entries) => entries.values().find_map(search),
+        Value::Union(_, inner) => search(inner),
         _ => None,
     }
 }

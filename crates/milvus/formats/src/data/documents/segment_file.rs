@@ -3,6 +3,9 @@
 //! It is one Avro record. Up to the format version 5 in the snapshot's JSON file, the record is bare, and its schema depends
 //! on that version. Later ones are in a container with their schema.
 
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
+
 use apache_avro::types::Value;
 use apache_avro::util::max_allocation_bytes;
 use apache_avro::writer::datum::GenericDatumWriter;
@@ -11,7 +14,7 @@ use prost::encoding::encode_varint;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::manifest::{CONTAINER, read_container, read_datum};
+use super::manifest::{CONTAINER, read_container, read_datum, refuse_unknown_names};
 use crate::Error;
 use crate::limits::MANIFEST_TEXT_BYTES_MAX;
 
@@ -22,6 +25,13 @@ const FIRST_WITH_CONTAINER: i32 = 6;
 const WITH_MANIFEST: i64 = 3;
 /// The level of segments that contain only deletes.
 const LEVEL_ZERO: i64 = 1;
+
+/// The fields of all records in a container. Any other may name files, or say that rows do not count.
+static KNOWN_NAMES: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
+    let mut names = BTreeSet::from(["encryption_state", "index_type"].map(String::from));
+    collect_names(&schema(FIRST_WITH_CONTAINER - 1), &mut names);
+    names
+});
 
 /// One segment of a snapshot.
 #[derive(Debug)]
@@ -84,6 +94,7 @@ impl SegmentFile {
         }
         let (schema, record, marker) = if format >= FIRST_WITH_CONTAINER {
             let (schema, record) = read_container(bytes)?;
+            refuse_unknown_names(&record, &|name| KNOWN_NAMES.contains(name))?;
             (schema, record, bytes.last_chunk().copied())
         } else {
             let schema = Schema::parse(schema(format)).map_err(Error::of_document)?;
@@ -170,6 +181,12 @@ fn change(value: &mut Value, is_path: bool, place: &impl Fn(&str) -> Option<Stri
         Value::String(text) if is_path => *text = place(text).unwrap_or_else(|| std::mem::take(text)),
         _ => {}
     }
+}
+
+fn collect_names(schema: &serde_json::Value, names: &mut BTreeSet<String>) {
+    names.extend(schema["name"].as_str().map(String::from));
+    let parts = schema["fields"].as_array().into_iter().flatten().chain(schema.get("type")).chain(schema.get("items"));
+    parts.for_each(|part| collect_names(part, names));
 }
 
 /// The Avro schema for a format version.
@@ -325,6 +342,20 @@ mod tests {
         let file = SegmentFile::read(&written(4, 3), 4).unwrap();
         assert!(file.has_manifest());
         assert_eq!(file.files(), ["files/index_files/600/1/2/3/HNSW"]);
+    }
+
+    #[test]
+    fn a_container_with_an_unknown_field_is_refused() {
+        let mut later = schema(5);
+        later["fields"].as_array_mut().unwrap().push(json!({ "name": "hidden_rows", "type": "long" }));
+        let later = Schema::parse(later).unwrap();
+        let read = |hidden_rows| {
+            let record = read_datum(&later, &[written(5, 2), long(hidden_rows)].concat()).unwrap();
+            SegmentFile::read(&in_container(&later, record, [7; 16]).unwrap(), 6)
+        };
+
+        assert!(read(0).is_ok());
+        assert!(read(3).unwrap_err().cause.contains("hidden_rows"));
     }
 
     #[test]

@@ -2,8 +2,8 @@
 
 use eyrie_milvus_formats::Doubt;
 
-use super::Run;
 use super::plan::{Action, Item};
+use super::{Origin, Run};
 use crate::{Error, ErrorKind, Result};
 
 impl Run<'_> {
@@ -27,6 +27,13 @@ impl Run<'_> {
     }
 
     fn find_doubt(&self, item: &Item) -> Option<String> {
+        if let Origin::Backup(_, Some(manifest)) = self.origin
+            && let Some(failed) =
+                manifest.failed.iter().find(|one| one.database == item.source.database && one.name == item.source.name)
+        {
+            return Some(format!("the backup of this collection is incomplete: {}", failed.why));
+        }
+
         match self.exported_rows.get(item.final_name()) {
             // Milvus takes the schema from its own export.
             Some(exported) => exported.doubt.clone(),
