@@ -1,7 +1,7 @@
 //! What an earlier release wrote opens completely, and can be continued: a data directory, an archive, a logical backup and
 //! the settings of both. `tests/released/` has a folder for each release, written by its program on a real Milvus.
 
-pub(super) mod archive_formats;
+pub(crate) mod archive_formats;
 mod undo_journal;
 mod upkeep;
 

@@ -208,10 +208,10 @@ fn the_revision_of_a_snapshot_is_raised_only_for_milvus() -> Result<()> {
 #[test]
 fn unknown_kind_of_key_is_restored_with_a_warning() -> Result<()> {
     let milvus = archived_milvus()?;
-    milvus.put(&[("datacoord-meta/of-a-later-release/1".into(), b"value".to_vec())])?;
+    milvus.put(&[("datacoord-meta/of-a-later-release/task".into(), b"value".to_vec())])?;
     milvus.flush(2)?;
     let revision = milvus.store.revision()?;
-    milvus.store.etcdctl_ok(&["del", "by-dev/meta/datacoord-meta/of-a-later-release/1"])?;
+    milvus.store.etcdctl_ok(&["del", "by-dev/meta/datacoord-meta/of-a-later-release/task"])?;
     milvus.backup("take")?;
 
     for (name, flags) in [("all", "--to-bucket ./new-bucket"), ("metadata", "--metadata-only")] {

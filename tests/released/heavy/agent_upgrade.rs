@@ -29,10 +29,9 @@ fn an_archive_is_migrated_only_after_its_earlier_agent_has_stopped() -> Result<(
     let (milvus, earlier) = start_earlier_agent(2)?;
     for line in WRITERS.into_iter().chain(["migrate"]) {
         let refusal = milvus.backup(line)?;
-        ensure!(
-            refusal.code != 0 && refusal.text.contains("upgrade or stop the running backup"),
-            "{line}: {refusal:?}"
-        );
+        ensure!(refusal.text.contains("upgrade or stop the running backup"), "{line}: {refusal:?}");
+        // The verdict of `verify` holds without its record.
+        ensure!((refusal.code == 0) == line.starts_with("verify"), "{line}: {refusal:?}");
     }
     ensure!(milvus.backup("tail")?.code != 0);
     replace_agent(&milvus, earlier, 2)

@@ -54,8 +54,7 @@ pub async fn run_checks(config: &Config, checks: Checks) -> Result<Findings> {
     let root = milvus.root.as_deref().unwrap_or("by-dev").trim_end_matches('/');
     let settings = RunningMilvus(milvus).read_file();
     let is_embedded = settings.as_ref().is_some_and(|settings| settings.etcd.embedded_dir.is_some());
-    let meta = settings.map_or_else(|| "meta".to_owned(), |settings| settings.etcd.meta_path);
-    let roots = Roots { meta, ..Roots::new(root) };
+    let roots = Roots { meta: settings.map_or("meta".to_owned(), |file| file.etcd.meta_path), ..Roots::new(root) };
     let counted = match count_collections(config, &roots).await {
         // members that have lost their data may wait for the recovery
         Err(error) if error.kind == ErrorKind::SourceUnavailable && findings.has_backups => {

@@ -91,6 +91,20 @@ pub struct Restored {
     pub is_export: bool,
 }
 
+impl Restored {
+    /// Records the rows of a collection, or reports its failure.
+    fn add(&mut self, target: CollectionName, result: Result<u64>, reporter: &Reporter) {
+        match result {
+            Ok(rows) => self.done.push((target, rows)),
+            Err(failure) => {
+                let state = if failure.kind == ErrorKind::Unfinished { "is not ready" } else { "was NOT restored" };
+                reporter.warn(format!("{target} {state}: {failure}"));
+                self.failed.push((target, failure));
+            }
+        }
+    }
+}
+
 /// State shared by all collections of a run.
 pub(crate) struct Run<'r> {
     milvus: &'r Milvus,
@@ -237,16 +251,7 @@ pub async fn restore(
     });
     let all: Vec<_> = all.buffered(settings.concurrency.restore_collections).collect().await;
     let mut restored = Restored { is_export: items.iter().any(|one| one.as_exported.is_some()), ..Restored::default() };
-    for (target, result) in all {
-        match result {
-            Ok(rows) => restored.done.push((target, rows)),
-            Err(failure) => {
-                let state = if failure.kind == ErrorKind::Unfinished { "is not ready" } else { "was NOT restored" };
-                reporter.warn(format!("{target} {state}: {failure}"));
-                restored.failed.push((target, failure));
-            }
-        }
-    }
+    all.into_iter().for_each(|(target, result)| restored.add(target, result, reporter));
 
     // Users come last, so that a refused grant costs no collection.
     if options.rbac
