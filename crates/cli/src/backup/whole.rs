@@ -113,9 +113,9 @@ async fn plan_and_run(
                     None => out(&report.summary().to_string()),
                 },
             }
+            let code = if report.has_doubt() { UNKNOWN } else { DONE };
             // Dropping the report deletes the restore marker. It comes last, so that an interrupted command can be run
             // again.
-            let code = if report.has_doubt() { UNKNOWN } else { DONE };
             drop(report);
             std::process::exit(code)
         }
