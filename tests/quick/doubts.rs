@@ -16,6 +16,7 @@ fn an_unknown_key_of_one_collection_is_named_before_a_loss_and_ends_every_claim_
     milvus.backup("take")?;
 
     let (_, status) = milvus.try_backup("status --max-age 3650d")?;
+    ensure!(status.starts_with("Milvus MAY NOT be protected"), "{status}");
     let words: String = status.split_whitespace().collect::<Vec<_>>().join(" ");
     ensure!(words.contains("`undo` refuses to change default.birds, and") && words.contains("next-task"), "{status}");
 
@@ -23,14 +24,22 @@ fn an_unknown_key_of_one_collection_is_named_before_a_loss_and_ends_every_claim_
     ensure!(code == 1 && export.contains("does not understand the key"), "{export}");
     milvus.backup("export --collection texts --to exported --name understood")?;
 
-    let (_, drill) = milvus.try_backup("drill")?;
+    let (code, drill) = milvus.try_backup("drill")?;
+    ensure!(code == 3 && !drill.contains("drill succeeded"), "{code}: {drill}");
     let (_, status) = milvus.try_backup("status --max-age 3650d")?;
-    ensure!(!drill.contains("drill succeeded") && status.contains("the rows are UNKNOWN"), "{drill}{status}");
+    ensure!(status.contains("the rows are UNKNOWN"), "{status}");
+    let (code, check) = milvus.try_backup("check --archive-only --max-age 3650d")?;
+    ensure!(code == 2 && check.contains("the rows of default.birds stayed unknown"), "{code}: {check}");
 
     let (code, report) = milvus.try_backup("restore --data-dir after --to-bucket ./after-bucket --empty-queue")?;
     assert_eq!(code, 3, "{report}");
     ensure!(report.contains("the result is UNKNOWN") && !report.contains("Restored and verified"), "{report}");
     ensure!(report.split_whitespace().collect::<Vec<_>>().join(" ").contains("imports of default.birds are right"));
+
+    milvus.store.ctl(&["del", "--prefix", "by-dev/meta/datacoord-meta/next-task/"])?;
+    milvus.try_backup("take")?;
+    milvus.backup("drill")?;
+    milvus.backup("check --archive-only --max-age 3650d")?;
     Ok(())
 }
 

@@ -274,7 +274,7 @@ components:
             rows_behind, flush_failed, queue_not_archived, metadata_only, not_locked, history_damaged,
             source_lost_data, job_failed, jobs_late, cluster_critical, drill_failed, behind, never_backed_up,
             milvus_moved, rows_stored_wrongly, collection_unnamed, source_emptied,
-            restore_incomplete, restore_unverified, writes_lost, queue_gap, key_unknown,
+            restore_incomplete, restore_unverified, writes_lost, queue_gap, key_unknown, not_understood,
             source_unreachable, stopped, objects_missing, bucket_damaged, damaged, archive_unreachable, archive_emptied]
         sentence: {type: string}
         advice: {type: [string, "null"]}

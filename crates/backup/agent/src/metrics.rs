@@ -181,7 +181,7 @@ impl Metrics {
 
     /// Sets the result of a drill.
     pub(crate) fn set_drill(&self, drilled: &Drilled) {
-        self.drill_ok.set(i64::from(drilled.ok));
+        self.drill_ok.set(i64::from(drilled.ok && !drilled.has_doubt()));
         self.drill_secs.with_label_values(&["rpo"]).set(secs(drilled.measured_rpo_ms()));
         self.drill_secs.with_label_values(&["rto"]).set(secs(drilled.measured_rto_ms()));
     }

@@ -308,7 +308,9 @@ impl Supervisor {
                 let rpo = drilled.rpo_ms as f64 / 1000.0;
                 let rto = drilled.rto_ms as f64 / 1000.0;
                 let drill = format!("restore drill of revision {}", drilled.revision);
-                if drilled.ok {
+                if drilled.ok && drilled.has_doubt() {
+                    self.reporter.warn(format!("{drill} has copied everything, but {}", drilled.detail));
+                } else if drilled.ok {
                     self.reporter.info(format!(
                         "{drill} succeeded: {}; a restore would lose {rpo:.1} s of metadata changes (RPO); it \
                          would take about {rto:.1} s (RTO, an estimate)",

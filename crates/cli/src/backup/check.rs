@@ -157,7 +157,7 @@ fn to_json(assessment: &Assessment, verdict: &Protection, now: UnixMillis) -> Va
 fn is_beyond_init(finding: &Finding) -> bool {
     match finding {
         Finding::WritesUnconfirmed(check) => finding.is_waiting() || !check.is_of_restore(),
-        Finding::QueueGap { .. } | Finding::KeyUnknown => true,
+        Finding::QueueGap { .. } | Finding::KeyUnknown | Finding::NotUnderstood(_) => true,
         _ => false,
     }
 }

@@ -16,7 +16,7 @@ use serde_json::json;
 
 use super::settings::{Moment, Settings, identities, open_archive, or_found, other_bucket};
 use super::whole::renderer;
-use super::{DONE, Exit, FAILED, OrExit, Output, REFUSED, invalid, stop_signal};
+use super::{DONE, Exit, FAILED, OrExit, Output, REFUSED, UNKNOWN, invalid, stop_signal};
 use crate::progress::Progress;
 
 /// Begins each line of progress.
@@ -43,7 +43,8 @@ The command of --milvus must run Milvus in the foreground. It gets all settings 
 
 A failed drill stays a finding until a drill of the same point in time passes the check that has failed.
 
-Exit code: 0 the backup can be restored, 1 the test found a problem (see the output), 2 nothing was tested.")]
+Exit code: 0 the backup can be restored, 1 the test found a problem (see the output), 2 nothing was tested,
+3 this release does not understand enough of this Milvus to verify the rows.")]
 pub(super) struct Drill {
     #[command(flatten)]
     settings: Settings,
@@ -107,6 +108,7 @@ impl Drill {
         }
         Ok(match (report.ok, report.lacks_key) {
             (true, _) => DONE,
+            _ if report.is_unknown() => UNKNOWN,
             (false, true) => REFUSED,
             (false, false) => FAILED,
         })

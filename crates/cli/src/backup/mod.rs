@@ -71,6 +71,8 @@ const DONE: i32 = 0;
 const FAILED: i32 = 1;
 /// Nothing was done.
 const REFUSED: i32 = 2;
+/// Everything was copied, but this release does not understand enough of Milvus to verify the rows.
+const UNKNOWN: i32 = 3;
 
 /// Prints the error of a step that ends its command.
 pub(crate) trait OrExit<T> {

@@ -1,7 +1,7 @@
 //! `status`: are we safe?
 
 use eyrie_agent::assessment::{
-    Examination, MilvusReleases, SharedPlace, Situation, Summary, find_silent_milvus, warn_of_obstacles,
+    Examination, MilvusReleases, SharedPlace, Situation, Summary, find_obstacles, find_silent_milvus,
 };
 use eyrie_catalog::UnixMillis;
 use eyrie_catalog::assessment::{Finding, Judge, StoreFault, assess};
@@ -53,6 +53,8 @@ impl Status {
             .flat_map(|catalog| &catalog.current().source.milvus_roots)
             .map(Roots::new)
             .collect::<Vec<_>>();
+        let obstacles = find_obstacles(&config, &roots).await;
+        let assessment = assessment.with(obstacles.findings);
         let releases = match catalog.filter(|_| is_store_read) {
             Some(catalog) => MilvusReleases::read(&config, catalog).await,
             None => MilvusReleases::default(),
@@ -66,7 +68,7 @@ impl Status {
             replicas: examination.replicas.clone(),
             agent: examination.agent_state(),
             agent_warnings: examination.agent_warnings.clone(),
-            obstacles: warn_of_obstacles(&config, &roots).await,
+            obstacles: obstacles.warnings,
             shared_place: SharedPlace::of_all_copies(&config),
             releases,
             advisor: self.settings.advisor(catalog),

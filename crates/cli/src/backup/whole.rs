@@ -11,12 +11,10 @@ use serde_json::json;
 
 use super::init::{FOR_INIT, KEY_FILE};
 use super::settings::Settings;
-use super::{DONE, Exit, OrExit, Output};
+use super::{UNKNOWN, DONE, Exit, OrExit, Output};
 use crate::output::{describe_error, is_verbose, out};
 use crate::progress::{self, Progress};
 
-/// Everything is written, but this release does not understand enough to verify it.
-const UNKNOWN: i32 = 3;
 
 /// Gets the plan before anything is written, and may refuse it.
 pub(super) type Confirm<'a> = &'a dyn Fn(&RestorePlan) -> Result<()>;

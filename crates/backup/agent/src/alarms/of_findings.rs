@@ -10,7 +10,7 @@ use super::facts::{Phase, SILENCE_MAX_MS};
 use super::health::AlarmContext;
 use super::{Alarm, AlarmKind};
 use crate::assessment::{
-    MOVED_ADVICE, UNNAMED_ADVICE, advise_on_drill, advise_on_lock, advise_on_rows, describe, propose_recovery,
+    DOUBT_ADVICE, MOVED_ADVICE, UNNAMED_ADVICE, advise_on_drill, advise_on_lock, advise_on_rows, describe, propose_recovery,
     write_drill_flags,
 };
 
@@ -58,6 +58,11 @@ impl AlarmContext<'_> {
                 let sentence = "Objects need an earlier private key, and no drill has shown that you have it.";
                 let advice = "Run a drill, and add an --identity for each of your private keys:";
                 Some(Alarm::new(AlarmKind::KeyUnknown, sentence, advice).with_command("backup drill"))
+            }
+            Finding::NotUnderstood(doubt) => {
+                let sentence = format!("A restore cannot be verified: {doubt}.");
+                let alarm = Alarm::new(AlarmKind::NotUnderstood, sentence, format!("Next: {DOUBT_ADVICE}:"));
+                Some(alarm.with_command("backup drill"))
             }
             Finding::DrillFailed(drill) => Some(drill_failed(&drill.what)),
             Finding::MilvusMoved(_) => Some(plain(AlarmKind::MilvusMoved, MOVED_ADVICE)),

@@ -189,6 +189,7 @@ fn cause_of(kind: AlarmKind) -> Facts {
             }))
         }
         AlarmKind::KeyUnknown => with_recorded(Finding::KeyUnknown),
+        AlarmKind::NotUnderstood => with_recorded(Finding::NotUnderstood("x".into())),
         AlarmKind::QueueGap => {
             with_recorded(Finding::QueueGap { after_ms: NOW, continued_ms: None, cause: "x".into() })
         }

@@ -21,7 +21,7 @@ use eyrie_catalog::assessment::{Assessment, Evidence, Limits, assess};
 
 pub use self::examination::Examination;
 pub use self::locks::{advise_on_lock, describe_lock_fault, judge_lock};
-pub use self::obstacles::warn_of_obstacles;
+pub use self::obstacles::{Obstacles, find_obstacles};
 pub use self::place::{SharedPlace, is_same_server};
 pub use self::releases::MilvusReleases;
 pub(crate) use self::releases::{find_last_drill, name_releases};
@@ -29,7 +29,7 @@ pub use self::store::find_silent_milvus;
 pub(crate) use self::store::find_store_fault;
 pub use self::summary::{AgentState, ReplicaCopy, ShownFinding, ShownWarning, Situation, Summary};
 pub use self::words::{Advisor, describe, propose_recovery, quote};
-pub(crate) use self::words::{MOVED_ADVICE, UNNAMED_ADVICE, advise_on_drill, advise_on_rows, write_drill_flags};
+pub(crate) use self::words::{DOUBT_ADVICE, MOVED_ADVICE, UNNAMED_ADVICE, advise_on_drill, advise_on_rows, write_drill_flags};
 
 /// The limits of a configuration, for a command that judges what the archive has, however old that is.
 pub fn limits_without_age(config: &Config) -> Limits {

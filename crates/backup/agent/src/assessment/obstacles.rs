@@ -4,7 +4,9 @@ use async_recursion::async_recursion as boxed;
 use eyrie_archive::Result;
 use eyrie_archive::config::Config;
 use eyrie_milvus_formats::catalog::{CatalogReader, ImportObstacle};
-use eyrie_milvus_formats::{Catalog, Roots};
+use eyrie_catalog::assessment::Finding;
+use eyrie_milvus_formats::ids::CollectionId;
+use eyrie_milvus_formats::{Catalog, Doubt, Roots};
 use eyrie_source::etcd::Source;
 use eyrie_text::{advice, command, command_name, printable};
 
@@ -14,15 +16,25 @@ use crate::limits::STORE_READ_LIMIT;
 /// The collections that one warning names; the others are counted.
 const NAMES_SHOWN_MAX: usize = 5;
 
-/// One warning for each kind of obstacle in the Milvus instances at these root paths. A store that fails gives none, since
-/// that is a finding of its own.
+/// What the keys of Milvus say about its collections.
+#[derive(Debug, Default)]
+pub struct Obstacles {
+    /// One for each reason why collections are not understood.
+    pub findings: Vec<Finding>,
+    /// One for each reason why collections can only be restored with the whole Milvus.
+    pub warnings: Vec<ShownWarning>,
+}
+
+/// Reads the Milvus instances at these root paths. A store that fails gives no obstacle, since that is a finding of its own.
 #[boxed]
-pub async fn warn_of_obstacles(config: &Config, roots: &[Roots]) -> Vec<ShownWarning> {
+pub async fn find_obstacles(config: &Config, roots: &[Roots]) -> Obstacles {
+    let mut findings = Vec::new();
     let mut warnings = Vec::new();
     for roots in roots {
         let mut reader = CatalogReader::new(roots);
         let read = tokio::time::timeout(STORE_READ_LIMIT, read_keys(config, roots, &mut reader)).await;
         let catalog = reader.finish();
+        findings.extend(find_doubts(&catalog));
         warnings.extend(describe(&catalog));
         if read.is_err() && !catalog.collections.is_empty() {
             warnings.push(ShownWarning {
@@ -31,7 +43,7 @@ pub async fn warn_of_obstacles(config: &Config, roots: &[Roots]) -> Vec<ShownWar
             });
         }
     }
-    warnings
+    Obstacles { findings, warnings }
 }
 
 /// Reads the schemas first, and the keys of logs, which are most of all keys, last.
@@ -52,23 +64,30 @@ async fn read_keys(config: &Config, roots: &Roots, reader: &mut CatalogReader<'_
     Ok(())
 }
 
+fn name_all(catalog: &Catalog, ids: &[CollectionId]) -> String {
+    let mut names: Vec<String> = ids.iter().take(NAMES_SHOWN_MAX).map(|id| printable(catalog.name_of(*id))).collect();
+    if ids.len() > NAMES_SHOWN_MAX {
+        names.push(format!("and {} more", ids.len() - NAMES_SHOWN_MAX));
+    }
+    names.join(", ")
+}
+
+fn find_doubts(catalog: &Catalog) -> Vec<Finding> {
+    let describe = |(doubt, ids): (&Doubt, Vec<_>)| {
+        format!(
+            "`undo` refuses to change {}, and `{}`, `recover`, `export` and drills cannot verify the rows: {}",
+            name_all(catalog, &ids),
+            command_name!("restore"),
+            doubt.to_sentence()
+        )
+    };
+    catalog.doubts_of_existing().by_reason().into_iter().map(describe).map(Finding::NotUnderstood).collect()
+}
+
 fn describe(catalog: &Catalog) -> Vec<ShownWarning> {
     let describe_one = |(obstacle, ids): (ImportObstacle, Vec<_>)| {
-        let mut names: Vec<String> =
-            ids.iter().take(NAMES_SHOWN_MAX).map(|id| printable(catalog.name_of(*id))).collect();
-        if ids.len() > NAMES_SHOWN_MAX {
-            names.push(format!("and {} more", ids.len() - NAMES_SHOWN_MAX));
-        }
-        let names = names.join(", ");
+        let names = name_all(catalog, &ids);
         let restore = command_name!("restore");
-
-        if let ImportObstacle::Doubt(_) = obstacle {
-            let sentence = format!(
-                "`undo` refuses to change {names}, and `{restore}`, `recover`, `export` and drills cannot verify the \
-                 rows: {obstacle}. The backup still copies everything"
-            );
-            return ShownWarning { sentence, next: "upgrade Eyrie to a release that knows this Milvus".into() };
-        }
         let sentence = format!("`{restore} --collection` and `undo` cannot bring back the rows of {names}: {obstacle}");
         let next = advice!("after a mistake, use `{}`, or docs/runbooks/collection-dropped.md", command!("recover"));
         ShownWarning { sentence, next: next.to_string() }
@@ -99,9 +118,11 @@ mod tests {
         ];
         let pairs = pairs.map(|(key, value)| (format!("by-dev/meta/root-coord/{key}").into_bytes(), value));
 
-        let warnings = describe(&Catalog::read(&Roots::new("by-dev"), pairs));
+        let catalog = Catalog::read(&Roots::new("by-dev"), pairs);
+        let mut sentences: Vec<String> = describe(&catalog).into_iter().map(|warning| warning.sentence).collect();
+        sentences.extend(find_doubts(&catalog).iter().map(crate::assessment::describe));
 
-        let named = |name: &str| warnings.iter().filter(|warning| warning.sentence.contains(name)).count();
+        let named = |name: &str| sentences.iter().filter(|sentence| sentence.contains(name)).count();
         assert_eq!([named("default.birds"), named("default.lake"), named("default.molecules")], [0, 1, 1]);
     }
 }

@@ -20,6 +20,10 @@ pub(crate) const MOVED_ADVICE: &str = concat!(
 pub(crate) const UNNAMED_ADVICE: &str =
     "Do not restart Milvus yet. If you need the rows, first copy them to a new collection with a client. Then run";
 
+/// What to do about [`Finding::NotUnderstood`]. It introduces the command `backup drill`.
+pub(crate) const DOUBT_ADVICE: &str =
+    "keep the backup running: it copies everything. Upgrade Eyrie to a release that knows this Milvus, then run";
+
 /// What the next step depends on, beside the finding.
 #[derive(Debug, Clone, Copy)]
 pub struct Advisor {
@@ -40,7 +44,7 @@ pub fn describe(finding: &Finding) -> String {
         }
         Finding::CatalogDamaged(damage) => damage.to_string(),
         Finding::FilesDamaged(files) => files.to_string(),
-        Finding::FilesUnchecked(text) | Finding::BucketDamaged(text) => text.clone(),
+        Finding::FilesUnchecked(text) | Finding::BucketDamaged(text) | Finding::NotUnderstood(text) => text.clone(),
         Finding::NewestIncomplete(_) => "the newest revision cannot be restored completely".into(),
         Finding::NeverBackedUp => "no revision of the current timeline can be restored completely".into(),
         Finding::ObjectsNotArchived => "Milvus's bucket is configured, but the archive has only metadata".into(),
@@ -118,6 +122,7 @@ impl Advisor {
             Finding::KeyUnknown => {
                 format!("run {} with an --identity for each of your private keys", quote(command!("drill")))
             }
+            Finding::NotUnderstood(_) => format!("{DOUBT_ADVICE} {}", quote(command!("drill"))),
             Finding::DrillFailed(drill) => advise_on_drill(&drill.what),
             Finding::MilvusMoved(_) => MOVED_ADVICE.into(),
             Finding::MilvusSilent(_) => format!(

@@ -28,7 +28,7 @@ use eyrie_archive::scratch::Scratch;
 use eyrie_archive::{Archive, RequestedPoint, Result};
 use eyrie_capture::maintenance::requests;
 use eyrie_capture::maintenance::verify::accepted;
-use eyrie_catalog::assessment::{Evidence, Judge, Limits, assess};
+use eyrie_catalog::assessment::{Evidence, Finding, Judge, Limits, assess};
 use eyrie_catalog::record::{DrillCheck, DrillScope};
 use eyrie_catalog::{
     Catalog, Damage, EndBound, PointInTime, Reading, RestoreRequest, Revision, Scope, Seq, UnixMillis,
@@ -252,11 +252,12 @@ impl Drill<'_> {
             is_replica: catalog.replica().is_some(),
         };
         if self.request.is_of_newest {
-            for finding in assessment.findings_for(Judge::Backup) {
+            // The drill reports its own doubt.
+            for finding in assessment.findings_for(Judge::Backup).filter(|one| !matches!(one, Finding::NotUnderstood(_))) {
                 report.wrong.push(format!("{}. Next: {}", describe(finding), advisor.advise(finding)));
             }
         }
-        report.ok = report.wrong.is_empty();
+        report.ok = report.wrong.is_empty() && !report.has_doubt();
     }
 
     /// Compares the collections whose turn it is. A drill that does not passes the turn on unchanged.

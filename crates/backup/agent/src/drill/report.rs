@@ -19,7 +19,7 @@ use super::MilvusReport;
 /// Result of a drill.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct DrillReport {
-    /// Whether the restore has passed its test, and, if it was of the newest point in time, the backup is OK.
+    /// Whether the restore has passed its test without a doubt, and, if it was of the newest point in time, the backup is OK.
     pub ok: bool,
     /// Problems found, or else the open findings about the newest point in time.
     pub wrong: Vec<String>,
@@ -109,10 +109,11 @@ impl DrillReport {
             ok: self.has_passed && unresolved.is_none(),
             rpo_ms: self.rpo_ms.unwrap_or_default(),
             rto_ms: self.rto_ms.unwrap_or_default(),
-            detail: if self.has_passed {
-                unresolved.map_or_else(|| self.summary(), |why| remove_typed_flags(&why))
-            } else {
-                self.problems()
+            detail: match unresolved {
+                _ if !self.has_passed => self.problems(),
+                Some(why) => remove_typed_flags(&why),
+                None if self.has_doubt() => self.describe_doubts(),
+                None => self.summary(),
             },
             turn: self.turn.clone().filter(|turn| *turn != ComparisonTurn::default()),
             scope: self.scope.clone(),
@@ -148,6 +149,21 @@ impl DrillReport {
 
     pub(super) fn has_doubt(&self) -> bool {
         self.warnings.iter().any(Warning::is_doubt)
+    }
+
+    /// Whether only a doubt keeps the drill from being a success.
+    pub fn is_unknown(&self) -> bool {
+        self.has_passed && self.wrong.is_empty() && self.has_doubt()
+    }
+
+    fn describe_doubts(&self) -> String {
+        let describe = |warning: &Warning| match warning {
+            Warning::NotUnderstood { collections, doubt } => {
+                Some(format!("the rows of {} stayed unknown: {doubt}", printable(collections.join(", "))))
+            }
+            other => other.is_doubt().then(|| "a change of Milvus had an unknown type".to_owned()),
+        };
+        self.warnings.iter().filter_map(describe).collect::<Vec<_>>().join("; ").chars().take(DETAIL_CHARS_MAX).collect()
     }
 
     /// The result of a successful drill on one line.
@@ -197,7 +213,7 @@ impl fmt::Display for DrillReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let secs = |ms: Option<u64>| ms.map_or("-".into(), |ms| format!("{:.1} s", ms as f64 / 1000.0));
         let verdict = match (self.ok, self.lacks_key) {
-            (true, _) if self.has_doubt() => {
+            _ if self.is_unknown() => {
                 "The drill has copied everything, but whether the rows are right is UNKNOWN."
             }
             (true, _) if self.comparison.as_ref().is_some_and(ComparisonReport::has_compared_none) => {

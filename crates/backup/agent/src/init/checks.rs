@@ -86,15 +86,7 @@ pub async fn run_checks(config: &Config, checks: Checks) -> Result<Findings> {
         return Ok(findings);
     }
 
-    let objects = check_objects(milvus).await?;
-    check_queue(config, &mut findings).await?;
-    findings.warnings.extend(compare_places(config, milvus, &archive, &objects)?);
-    findings.warnings.extend(warn_of_parts(config, &roots).await?);
-    findings.api = Some(check_api(milvus).await);
-    if findings.running.is_none() {
-        // Milvus may have been starting
-        findings.running = RunningMilvus(milvus).read_running_settings().await;
-    }
+    check_parts(config, milvus, &roots, &archive, &mut findings).await?;
     if checks.tests_notices {
         check_notices(config).await?;
     }
@@ -103,6 +95,26 @@ pub async fn run_checks(config: &Config, checks: Checks) -> Result<Findings> {
         check_lock(&archive, &mut findings).await?;
     }
     Ok(findings)
+}
+
+/// Checks Milvus's bucket, queue and API, once its keys are found.
+async fn check_parts(
+    config: &Config,
+    milvus: &MilvusSection,
+    roots: &Roots,
+    archive: &Bucket,
+    findings: &mut Findings,
+) -> Result<()> {
+    let objects = check_objects(milvus).await?;
+    check_queue(config, findings).await?;
+    findings.warnings.extend(compare_places(config, milvus, archive, &objects)?);
+    findings.warnings.extend(warn_of_parts(config, roots).await?);
+    findings.api = Some(check_api(milvus).await);
+    if findings.running.is_none() {
+        // Milvus may have been starting
+        findings.running = RunningMilvus(milvus).read_running_settings().await;
+    }
+    Ok(())
 }
 
 /// Creates a missing bucket, and tests that a new archive can be written.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
+use eyrie_archive::findings::Warning;
 use eyrie_archive::config::Config;
 use eyrie_archive::key_space::KeySpace;
 use eyrie_archive::running_backup::is_backup_running;
@@ -120,21 +121,16 @@ impl LiveStore {
 
     /// The collections, with the rows that Milvus has flushed.
     pub(super) fn collections(&self) -> Vec<Expected> {
-        let Some(layout) = &self.layout else { return Vec::new() };
+        self.collections_and_doubts().0
+    }
+
+    /// Like `collections`, with warnings about those whose rows no count can verify.
+    pub(super) fn collections_and_doubts(&self) -> (Vec<Expected>, Vec<Warning>) {
+        let Some(layout) = &self.layout else { return Default::default() };
         let catalog = eyrie_milvus_formats::Catalog::read(&layout.roots, self.keys.iter());
         let mut all = Expected::all_of(&Description::of(layout, &catalog), &[]);
         all.iter_mut().for_each(|collection| collection.lacks_deletes = true);
-        all
-    }
-
-    /// One line for each collection whose rows no count can verify.
-    pub(super) fn list_doubts(&self) -> Vec<String> {
-        let Some(layout) = &self.layout else { return Vec::new() };
-        let catalog = eyrie_milvus_formats::Catalog::read(&layout.roots, self.keys.iter());
-        let doubts = catalog.doubts.iter().filter(|(id, _)| catalog.collections.contains_key(id));
-        doubts
-            .map(|(id, doubt)| format!("{}: {}", eyrie_text::printable(catalog.name_of(id)), doubt.to_sentence()))
-            .collect()
+        (all, Warning::of_doubts(&catalog.doubts_of_existing(), &catalog))
     }
 
     /// What a flush needs to know of each collection.

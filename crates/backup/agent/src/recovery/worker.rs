@@ -194,8 +194,11 @@ impl Worker {
             }
             None => {
                 let store = LiveStore::read(&self.config, &self.order.root).await?;
-                verified.failed.extend(store.list_doubts());
-                store.collections()
+                let (collections, doubts) = store.collections_and_doubts();
+                let mut warnings = Findings::default();
+                warnings.extend(doubts);
+                verified.failed.extend(warnings.lines());
+                collections
             }
         };
         verified.failed.extend(self.find_damage(&mut collections).await);

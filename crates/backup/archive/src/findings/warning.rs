@@ -7,6 +7,7 @@ use eyrie_catalog::{Revision, SourceLoss, SourcePath, TimelineId, UnixMillis, Ve
 use eyrie_milvus_formats::broadcast::BroadcastKind;
 use eyrie_milvus_formats::logical::CollectionName;
 use eyrie_milvus_formats::snapshot_jobs::UnfinishedRestore;
+use eyrie_milvus_formats::{Catalog, Doubt, Doubts};
 use eyrie_milvus_queues::{Preparation, QueueConfig};
 
 use super::{ChangeWarning, PartialRestore};
@@ -85,13 +86,20 @@ pub enum Warning {
 }
 
 impl Warning {
+    /// One warning for each reason why collections of this Milvus are not understood.
+    pub fn of_doubts(doubts: &Doubts, milvus: &Catalog) -> Vec<Self> {
+        let warn = |(doubt, ids): (&Doubt, Vec<_>)| Self::NotUnderstood {
+            collections: ids.into_iter().map(|id| milvus.name_of(id)).collect(),
+            doubt: doubt.to_sentence(),
+        };
+        doubts.by_reason().into_iter().map(warn).collect()
+    }
+
     /// Whether something that this release does not understand leaves the rows of a collection unknown.
     #[must_use]
     pub fn is_doubt(&self) -> bool {
         match self {
-            Self::NotUnderstood { .. } | Self::Rows(RowWarning::UnknownReplayed(_) | RowWarning::UnknownLeftOut(_)) => {
-                true
-            }
+            Self::NotUnderstood { .. } => true,
             Self::Change(warning) => matches!(warning.change.kind, BroadcastKind::Unknown(_)),
             _ => false,
         }
@@ -176,10 +184,6 @@ pub enum RowWarning {
     FlushedLater(UnixMillis),
     /// So many rows need a schema that the revision of this time does not have.
     LaterSchema { rows: u64, revision: Revision, at_ms: UnixMillis },
-    /// So many messages of an unknown type are replayed.
-    UnknownReplayed(u64),
-    /// So many messages of an unknown type are left out.
-    UnknownLeftOut(u64),
     /// So many messages cannot be decoded.
     Undecodable(u64),
     /// So many requests lack their first messages.

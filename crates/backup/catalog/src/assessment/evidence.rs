@@ -31,6 +31,7 @@ impl Evidence {
         findings.extend(find_recorded_damage(catalog, &protection).map(Finding::FilesDamaged));
         findings.extend(protection.restorable.iter().filter_map(|point| find_unknown_key(catalog, point)));
         findings.extend(catalog.open_drills().cloned().map(Finding::DrillFailed));
+        findings.extend(find_doubt(catalog));
         findings.extend(find_queue_gap(catalog));
         Self { protection: Some(protection), findings, lag_ms: None }
     }
@@ -63,6 +64,12 @@ fn find_unknown_key(catalog: &Catalog, point: &Verdict) -> Option<Finding> {
     let unknown_since = catalog.find_unknown_key()?;
     let mut drills = catalog.drills().iter().filter(|drill| drill.seq > unknown_since);
     (!drills.any(|drill| drill.what.ok && drill.what.is_of_newest())).then_some(Finding::KeyUnknown)
+}
+
+/// What the last drill that has restored the newest point in time did not understand.
+fn find_doubt(catalog: &Catalog) -> Option<Finding> {
+    let drill = &catalog.drills().iter().rfind(|drill| drill.what.ok && drill.what.is_of_newest())?.what;
+    drill.has_doubt().then(|| Finding::NotUnderstood(format!("in the last drill, {}", drill.detail)))
 }
 
 /// The newest row log that has ended because the queue did not continue it.

@@ -37,6 +37,8 @@ pub enum Finding {
     QueueNotArchived(String),
     /// The newest point in time needs a private key that the archive does not name.
     KeyUnknown,
+    /// This release cannot verify the restored rows of some collections, as this text says.
+    NotUnderstood(String),
     /// A drill has failed, and no later one has repeated its test.
     DrillFailed(Past<Drilled>),
     /// The newest complete point in time is too old.
@@ -233,7 +235,7 @@ impl Finding {
             | Self::RowLogBehind { .. }
             | Self::RowsBehind(_)
             | Self::MilvusMoved(_) => &[(Restore, No)],
-            Self::KeyUnknown => &[(Restore, Unknown)],
+            Self::KeyUnknown | Self::NotUnderstood(_) => &[(Restore, Unknown)],
             Self::Replica { fault: ReplicaFault::Unreadable(_), .. }
             | Self::NotLocked(LockFault { unreadable: Some(_), .. }) => &[(History, Unknown)],
             Self::Replica { .. } | Self::NotLocked(_) => &[(History, No)],
@@ -288,6 +290,7 @@ impl Finding {
             Self::WritesUnconfirmed(_) | Self::QueueGap { .. } => Subject::Queue,
             Self::MilvusMoved(_)
             | Self::MilvusSilent(_)
+            | Self::NotUnderstood(_)
             | Self::SourceLost { .. }
             | Self::CollectionsUnnamed(_)
             | Self::SegmentFaults { .. } => Subject::Milvus,
@@ -299,7 +302,7 @@ impl Finding {
         match self {
             Self::FilesDamaged(files) => files.depth,
             Self::FilesUnchecked(_) | Self::BucketDamaged(_) => EvidenceDepth::Verification,
-            Self::DrillFailed(_) | Self::KeyUnknown => EvidenceDepth::Drill,
+            Self::DrillFailed(_) | Self::KeyUnknown | Self::NotUnderstood(_) => EvidenceDepth::Drill,
             Self::MilvusMoved(_)
             | Self::MilvusSilent(_)
             | Self::Replica { .. }

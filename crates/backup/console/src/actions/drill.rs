@@ -101,6 +101,9 @@ fn summarize(report: &DrillReport, not_recorded: Option<Error>) -> Outcome {
                 format!("A restore would take about {rto_secs:.1} s (RTO, an estimate). Details: {}.", drilled.detail),
             )
         }
+        Some(drilled) if report.is_unknown() => {
+            (RunState::Incomplete, format!("The test restore has copied everything, but {}.", drilled.detail))
+        }
         Some(drilled) if !report.has_passed => {
             (RunState::Failed, format!("The test restore failed: {}", drilled.detail))
         }

@@ -15,7 +15,7 @@ use eyrie_milvus_formats::broadcast::BroadcastKind;
 use eyrie_milvus_formats::ids::{CollectionId, HybridTs};
 use eyrie_milvus_formats::logical::meta::{CollectionBackup, SegmentBackup};
 use eyrie_milvus_formats::wal::{Body, LogMessage, LogPositions, NewLog, Replay, SegmentBuilder};
-use eyrie_milvus_formats::{Doubt, Doubts, Key, Roots};
+use eyrie_milvus_formats::{Doubt, Key, Roots};
 use eyrie_source::limits::MILVUS_CLOCK_LEAD_MAX_MS;
 use eyrie_text::command;
 
@@ -77,10 +77,6 @@ struct Conversion<'a> {
     builder: SegmentBuilder,
     file: Option<Arc<TemporaryFile>>,
     binlogs: BTreeMap<CollectionId, BTreeMap<String, Binlog>>,
-    /// Messages of a type that cannot be converted.
-    unknown: u64,
-    /// The collections with an unknown field in an insert or a delete.
-    doubts: Doubts,
     /// Deletes that may have followed the drop of the partition.
     doubtful: u64,
 }
@@ -322,18 +318,13 @@ impl Reader<'_> {
         }
 
         let names = names_of(collections.iter().filter(|collection| collection.unflushed.is_some()));
-        let mut unusable = rows.left_out.list_unusable();
-        if conversion.unknown > 0 {
-            unusable.push(RowWarning::UnknownLeftOut(conversion.unknown));
-        }
+        let unusable = rows.left_out.list_unusable();
         let has_gap = rows.warnings.iter().any(|warning| matches!(warning, RowWarning::Gap { .. }));
-        let has_unknown = unusable.iter().any(|warning| matches!(warning, RowWarning::UnknownLeftOut(_)));
         for collection in collections.iter_mut() {
-            let of_field = conversion.doubts.of(id_of(collection)).map(Doubt::to_sentence);
-            let of_type = has_unknown.then(|| "this release of Eyrie does not understand a type of message".to_owned());
+            let doubt = rows.left_out.doubts.of(id_of(collection));
             let verdict = &mut collection.verdict;
             verdict.omits_writes |= has_gap || !unusable.is_empty();
-            verdict.doubt = verdict.doubt.take().or(of_field).or(of_type);
+            verdict.doubt = verdict.doubt.take().or(doubt.map(Doubt::to_sentence));
         }
         let doubtful = (conversion.doubtful > 0).then_some(RowWarning::DeletesNearDrop(conversion.doubtful));
         if !names.is_empty() {
@@ -360,8 +351,6 @@ impl<'a> Conversion<'a> {
             builder,
             file: None,
             binlogs: BTreeMap::new(),
-            unknown: 0,
-            doubts: Doubts::default(),
             doubtful: 0,
         }
     }
@@ -391,7 +380,6 @@ impl<'a> Conversion<'a> {
             return Vec::new();
         }
         let (Body::Insert(written) | Body::Delete(written)) = message.body else {
-            self.unknown += u64::from(message.body == Body::Unknown);
             return Vec::new();
         };
         let Some(channel) = self.channels.get(&(physical.to_owned(), written.path.collection)) else {
@@ -409,7 +397,6 @@ impl<'a> Conversion<'a> {
                 self.doubtful += written.count;
             }
         }
-        message.find_doubt().into_iter().for_each(|(collection, doubt)| self.doubts.add(collection, doubt));
         self.builder.add(channel, message)
     }
 

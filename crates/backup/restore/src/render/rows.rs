@@ -179,18 +179,6 @@ impl Finding for RowWarning {
                  before these changes, pass --at {at_ms}",
                 plural(*rows, "row")
             ),
-            Self::UnknownReplayed(count) => {
-                format!(
-                    "the restore replays {} unchanged, whose type or form this version of eyrie does not know",
-                    plural(*count, "message")
-                )
-            }
-            Self::UnknownLeftOut(count) => {
-                format!(
-                    "the restore leaves out {} of a type that this version of eyrie does not know",
-                    plural(*count, "message")
-                )
-            }
             Self::Undecodable(count) => {
                 format!("the restore leaves out {} of the queue that cannot be read", plural(*count, "message"))
             }

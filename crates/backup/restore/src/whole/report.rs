@@ -108,5 +108,6 @@ impl fmt::Display for RestoreReport {
 
 fn serialize_plan<S: Serializer>(plan: &RestorePlan, serializer: S) -> Result<S::Ok, S::Error> {
     let fields = serde_json::to_value(plan).map_err(<S::Error as serde::ser::Error>::custom)?;
-    serializer.collect_map(REPORTED_FIELDS.into_iter().filter_map(|name| Some((name, fields.get(name)?))))
+    let reported = REPORTED_FIELDS.into_iter().filter_map(|name| Some((name, fields.get(name)?)));
+    serializer.collect_map(reported.chain([("has_doubt", &plan.has_doubt().into())]))
 }

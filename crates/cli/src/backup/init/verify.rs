@@ -76,7 +76,9 @@ pub(super) fn verify(site: &dyn Site, files: &AgentFiles, start: Start) -> Resul
     facts::note_detail(indent("Backup", &verdict));
 
     let has_key = files.secrets.contains_key(IDENTITY);
-    let was_tested = !start.needs_drill && status["last_drill"]["ok"] == true;
+    let was_tested = !start.needs_drill
+        && status["last_drill"]["ok"] == true
+        && critical_states(&status).all(|state| state != "not_understood");
     let status = if was_tested {
         facts::note("Drill     the last test restore succeeded");
         status
@@ -265,6 +267,11 @@ fn drill(site: &dyn Site, is_brief: bool) -> Result<()> {
     facts::note(indent("Drill", &drilled.stdout));
     if drilled.code == Some(0) {
         return Ok(());
+    }
+    if drilled.code == Some(crate::backup::UNKNOWN) {
+        return Err(Error::new(ErrorKind::Failed, "this release of Eyrie cannot verify a restore of this Milvus")
+            .safe("The agent is installed and copies everything, but MILVUS MAY NOT BE PROTECTED")
+            .advise("upgrade Eyrie to a release that knows this Milvus, then run the same command with --replace"));
     }
     Err(Error::new(ErrorKind::Failed, format!("the drill (test restore) failed: {}", drilled.error_summary()))
         .safe(NOT_PROTECTED)

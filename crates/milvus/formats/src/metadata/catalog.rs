@@ -7,7 +7,7 @@ use serde::Serialize;
 use crate::data::documents::foreign_folder;
 use crate::ids::{CollectionId, DatabaseId, FieldId, HybridTs, IndexId, PartitionId, TaskId};
 use crate::metadata::broadcast::is_finished_task;
-use crate::metadata::doubt::{Doubt, DoubtFinder, Doubts};
+use crate::metadata::doubt::{DoubtFinder, Doubts};
 use crate::metadata::imports::{Import, ImportKeys};
 use crate::metadata::key::Key;
 use crate::metadata::queue::{QueueEvidence, QueueKind};
@@ -104,8 +104,6 @@ pub enum ImportObstacle {
     External,
     /// The collection's database is encrypted.
     Encrypted,
-    /// The collection is not fully understood.
-    Doubt(Doubt),
 }
 
 impl std::fmt::Display for ImportObstacle {
@@ -113,7 +111,6 @@ impl std::fmt::Display for ImportObstacle {
         match self {
             Self::External => f.write_str("the rows of an external collection are not stored in Milvus"),
             Self::Encrypted => f.write_str("Milvus encrypts the files of the database"),
-            Self::Doubt(doubt) => f.write_str(&doubt.to_sentence()),
         }
     }
 }
@@ -212,18 +209,24 @@ impl Catalog {
         format!("{}.{}", self.name_of_database(database), found.name)
     }
 
-    /// The existing collections whose rows cannot be imported or undone, or not with certainty.
+    /// The doubts about collections that exist.
+    #[must_use]
+    pub fn doubts_of_existing(&self) -> Doubts {
+        self.list_existing().filter_map(|(id, _)| Some((*id, self.doubts.of(*id)?.clone()))).collect()
+    }
+
+    fn list_existing(&self) -> impl Iterator<Item = (&CollectionId, &Collection)> {
+        self.collections.iter().filter(|(_, one)| one.state == CollectionState::Created && !one.name.is_empty())
+    }
+
+    /// The existing collections whose rows cannot be imported or undone.
     pub fn list_import_obstacles(&self) -> BTreeMap<ImportObstacle, Vec<CollectionId>> {
         let mut found = BTreeMap::<_, Vec<_>>::new();
-        for (id, collection) in &self.collections {
-            if collection.state != CollectionState::Created || collection.name.is_empty() {
-                continue;
-            }
+        for (id, collection) in self.list_existing() {
             let is_encrypted = collection.database.is_some_and(|database| self.encrypted.contains(&database));
             let obstacles = [
                 collection.external.as_ref().map(|_| ImportObstacle::External),
                 is_encrypted.then_some(ImportObstacle::Encrypted),
-                self.doubts.of(*id).cloned().map(ImportObstacle::Doubt),
             ];
             obstacles.into_iter().flatten().for_each(|obstacle| found.entry(obstacle).or_default().push(*id));
         }

@@ -10,13 +10,14 @@ use std::fmt;
 use prost::encoding::decode_varint;
 use serde::Serialize;
 
-use super::broadcast::{Broadcast, BroadcastKind};
+use super::broadcast::{Broadcast, BroadcastKind, collection_of_channel};
 use super::catalog::Catalog;
 use super::imports::JOB_OF_TASK;
 use super::key::{ImportWork, Key};
-use super::references::STORAGE_VERSIONS;
+use super::references::{References, STORAGE_VERSIONS, UnparsedKey};
 use super::value::{TOMBSTONE, Value};
 use super::wire::read_id;
+use crate::data::wal::{Body, LogMessage, Properties, Replay, SHARD};
 use crate::ids::{CollectionId, TaskId, physical_of};
 use crate::known::{UnknownField, find_unknown};
 
@@ -33,10 +34,14 @@ pub enum Doubt {
     Value(String),
     /// A field in its metadata or in one of its messages.
     Field(UnknownField),
-    /// An unfinished change with this type of message.
+    /// A change with this type of message.
     Change(u64),
     /// The format of a segment.
     StorageVersion(i64),
+    /// A message in its queue of an unknown type or form.
+    Message,
+    /// This manifest, or file of a snapshot, with the reason why it cannot be read.
+    Document { path: String, what: String },
 }
 
 /// The first doubt about each collection that has one.
@@ -67,9 +72,54 @@ impl Doubts {
         self.0.iter().map(|(collection, doubt)| (*collection, doubt))
     }
 
+    /// The doubted collections, by their doubt.
+    #[must_use]
+    pub fn by_reason(&self) -> BTreeMap<&Doubt, Vec<CollectionId>> {
+        let mut reasons = BTreeMap::<_, Vec<_>>::new();
+        self.iter().for_each(|(collection, doubt)| reasons.entry(doubt).or_default().push(collection));
+        reasons
+    }
+
+    /// Takes a message that the binlogs may lack. One that names no collection concerns all those of its physical channel.
+    pub fn add_message(&mut self, replay: &Replay, physical: &str, message: &LogMessage<'_>, properties: &Properties) {
+        let may_lack = replay.may_lack(physical, message.time);
+        let doubt = match (message.body, Broadcast::of_message(properties).map(|broadcast| broadcast.kind)) {
+            (Body::Insert(_) | Body::Delete(_), _) => {
+                let found = replay.accepts(physical, message).then(|| message.find_doubt());
+                return found.flatten().into_iter().for_each(|(collection, doubt)| self.add(collection, doubt));
+            }
+            (_, Some(BroadcastKind::Unknown(number))) if may_lack => Doubt::Change(number),
+            (Body::Unknown, _) if may_lack => Doubt::Message,
+            (Body::Unreadable, _) => Doubt::Message,
+            _ => return,
+        };
+
+        let named = properties.get(SHARD).and_then(|shard| collection_of_channel(shard));
+        match named.or_else(|| Broadcast::of_message(properties)?.collection) {
+            Some(collection) => self.add(collection, doubt),
+            None => replay.collections_of(physical).for_each(|collection| self.add(collection, doubt.clone())),
+        }
+    }
+
+    /// Takes the documents that cannot be read. The path of each has the ID of its collection.
+    pub fn add_documents(&mut self, references: &References, catalog: &Catalog) {
+        for unparsed in references.unparsed_keys() {
+            let UnparsedKey::Document { path, what } = unparsed else { continue };
+            for id in list_decimals(path.as_bytes()).map(CollectionId).filter(|id| catalog.collections.contains_key(id)) {
+                self.add(id, Doubt::Document { path: path.clone(), what: what.clone() });
+            }
+        }
+    }
+
     /// Records a doubt, unless the collection has one.
-    pub fn add(&mut self, collection: CollectionId, doubt: Doubt) {
+    fn add(&mut self, collection: CollectionId, doubt: Doubt) {
         self.0.entry(collection).or_insert(doubt);
+    }
+}
+
+impl FromIterator<(CollectionId, Doubt)> for Doubts {
+    fn from_iter<I: IntoIterator<Item = (CollectionId, Doubt)>>(doubts: I) -> Self {
+        Self(doubts.into_iter().collect())
     }
 }
 
@@ -204,6 +254,8 @@ impl fmt::Display for Doubt {
             Self::Value(key) => write!(f, "the value of {}", key.escape_debug()),
             Self::Field(field) => write!(f, "{field}"),
             Self::Change(number) => write!(f, "a change of type {number}"),
+            Self::Message => f.write_str("a message in the queue"),
+            Self::Document { path, what } => write!(f, "the file {} ({what})", path.escape_debug()),
             Self::StorageVersion(version) => write!(f, "storage version {version}"),
         }
     }

@@ -7,12 +7,9 @@ use eyrie_archive::findings::{Remedy, Warning};
 use eyrie_archive::wording::quoted;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_catalog::{Entry, Index, SourcePath, Timeline};
-use eyrie_milvus_formats::catalog::ImportObstacle;
 use eyrie_milvus_formats::consistency::KeysToRemove;
-use eyrie_milvus_formats::ids::CollectionId;
 use eyrie_milvus_formats::layout::UnsupportedLayout;
 use eyrie_milvus_formats::rebuild::is_packed_index;
-use eyrie_milvus_formats::references::UnparsedKey;
 use eyrie_milvus_formats::transform::{Options, Outcome, Queue};
 use eyrie_milvus_formats::{
     Catalog, Description, Generation, Layout, ObjectName, ObjectRef, ObjectRoot, QueueKind, References, Release,
@@ -90,18 +87,9 @@ impl MilvusInstance {
 
     /// One warning for each reason why existing collections are not understood.
     pub(super) fn warn_of_doubts(&self) -> Vec<Warning> {
-        let is_live = |id: &CollectionId| self.catalog.collections.contains_key(id);
-        let doubted = self.catalog.list_import_obstacles().into_iter().filter_map(|(obstacle, ids)| {
-            let ImportObstacle::Doubt(doubt) = obstacle else { return None };
-            let collections = ids.into_iter().map(|id| self.catalog.name_of(id)).collect();
-            Some(Warning::NotUnderstood { collections, doubt: doubt.to_sentence() })
-        });
-        let unread = self.references.iter().flat_map(References::unparsed_keys).find_map(|unparsed| {
-            let UnparsedKey::Document { path, .. } = unparsed else { return None };
-            let id = path.split('/').filter_map(|part| part.parse().ok().map(CollectionId)).find(is_live)?;
-            Some(Warning::NotUnderstood { collections: vec![self.catalog.name_of(id)], doubt: unparsed.to_string() })
-        });
-        doubted.chain(unread).collect()
+        let mut doubts = self.catalog.doubts_of_existing();
+        self.references.iter().for_each(|references| doubts.add_documents(references, &self.catalog));
+        Warning::of_doubts(&doubts, &self.catalog)
     }
 
     /// Describes metadata of this instance that this version does not understand.

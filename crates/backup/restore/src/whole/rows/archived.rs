@@ -14,7 +14,7 @@ use eyrie_catalog::rows::{RowGap, RowLog, RowReach, RowVerdict};
 use eyrie_catalog::{Catalog, Revision, StoredPath, Timeline, UnixMillis};
 use eyrie_milvus_formats::broadcast::BroadcastKind;
 use eyrie_milvus_formats::ids::{CollectionId, HybridTs};
-use eyrie_milvus_formats::wal::{Body, LaterChange, LaterChanges, LogPositions, Replay, Request, Shard};
+use eyrie_milvus_formats::wal::{LaterChange, LaterChanges, LogPositions, Replay, Request, Shard};
 use eyrie_milvus_formats::{QueueKind, Roots};
 use eyrie_milvus_queues::{LOCAL_WOODPECKER, Message, kind_of_type};
 use eyrie_source::limits::MILVUS_CLOCK_LEAD_MAX_MS;
@@ -274,11 +274,10 @@ impl RowSource<'_> {
 
     /// Returns the first damaged file, if there is one.
     pub(super) async fn count(&self, rows: &mut ArchivedRows) -> Result<Option<(StoredPath, Error)>> {
-        let unknown = loop {
+        loop {
             let mut uncounted = rows.replay.clone();
-            let mut unknown = 0;
             let read = rows.read(self.archive, self.scratch, |rows, channel, request| {
-                unknown += count_request(rows, channel, request);
+                count_request(rows, channel, request);
                 Ok(())
             });
             if let Some(damage) = read.await? {
@@ -293,14 +292,14 @@ impl RowSource<'_> {
                 WritesEnd::NextRevision => false,
             });
             if applicable.is_empty() {
-                break unknown;
+                break;
             }
             for change in applicable {
                 uncounted.apply(&change);
                 rows.later_changes.push((change.clone(), ChangeOutcome::Applied(millis_of(change.time()))));
             }
             rows.replay = uncounted;
-        };
+        }
         rows.later_changes.extend(list_left_out(&rows.left_out.changes, self.point.writes));
 
         let later_rows: u64 = rows.left_out.later_rows.values().sum();
@@ -309,17 +308,12 @@ impl RowSource<'_> {
             let at_ms = self.at_ms;
             rows.warnings.push(RowWarning::LaterSchema { rows: later_rows, revision, at_ms });
         }
-        if unknown > 0 {
-            rows.warnings.push(RowWarning::UnknownReplayed(unknown));
-        }
         rows.warnings.extend(rows.left_out.list_unusable());
         Ok(None)
     }
 }
 
-/// Returns the number of replayed messages whose type is unknown.
-fn count_request(rows: &mut ArchivedRows, channel: &str, request: &Request<Message>) -> u64 {
-    let mut unknown = 0;
+fn count_request(rows: &mut ArchivedRows, channel: &str, request: &Request<Message>) {
     for (message, stored) in decode_all(request).zip(&request.messages) {
         rows.replay.learn_segment(&message);
         if !rows.is_overtaken && rows.skipped.is_empty() {
@@ -327,14 +321,12 @@ fn count_request(rows: &mut ArchivedRows, channel: &str, request: &Request<Messa
         }
         if rows.replay.accepts(channel, &message) {
             rows.replay.count(channel, &message);
-            unknown += u64::from(message.body == Body::Unknown || message.find_doubt().is_some());
             // compression is only tried where it can matter
             if stored.payload.len() > rows.largest_message_bytes {
                 rows.largest_message_bytes = rows.largest_message_bytes.max(stored.estimate_stored_size());
             }
         }
     }
-    unknown
 }
 
 /// Whether these files have every write that was acknowledged before the wanted time.

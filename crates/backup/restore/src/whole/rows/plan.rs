@@ -92,6 +92,7 @@ impl RowPlanner<'_> {
         for (change, outcome) in &archived.later_changes {
             ChangeWarning::new(change.broadcast, self.milvus, *outcome).add_to(warnings);
         }
+        warnings.extend(Warning::of_doubts(&archived.left_out.doubts, self.milvus));
         warnings.extend(list_names(self.milvus, &archived.unread).map(RowWarning::Unread).map(Warning::Rows));
         let hidden = archived.replay.hidden_deletes();
         if self.changes.may_have_fault(self.layout, ReleaseFault::IgnoresOlderDeletes) {

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use eyrie_archive::findings::RowWarning;
 use eyrie_archive::rows::millis_of;
-use eyrie_milvus_formats::QueueKind;
+use eyrie_milvus_formats::{Doubts, QueueKind};
 use eyrie_milvus_formats::ids::{CollectionId, HybridTs};
 use eyrie_milvus_formats::wal::{Body, LaterChanges, LogMessage, Request, Transactions};
 use eyrie_milvus_queues::{Message, compare_ids};
@@ -41,6 +41,8 @@ pub(crate) struct LeftOut {
     pub(crate) changes: LaterChanges,
     /// The collections with inserts that the queue has twice. They are replayed once.
     pub(super) resent: BTreeSet<CollectionId>,
+    /// The collections with a message that is not understood, whether that is left out or not.
+    pub(crate) doubts: Doubts,
     unreadable: u64,
     /// Commits whose transaction began in a file that is not there.
     broken: u64,
@@ -92,6 +94,9 @@ impl Requests {
             return None;
         }
         self.left_out.unreadable += u64::from(decoded.body == Body::Unreadable);
+        for (decoded, stored) in decode_all(&request).zip(&request.messages) {
+            self.left_out.doubts.add_message(&rows.replay, channel, &decoded, &stored.properties);
+        }
 
         self.left_out.changes.observe(&rows.replay, channel, &decoded, &message.properties);
 
@@ -130,8 +135,7 @@ impl LeftOut {
     pub(crate) fn list_unusable(&self) -> Vec<RowWarning> {
         let undecodable = (self.unreadable > 0).then_some(RowWarning::Undecodable(self.unreadable));
         let broken = (self.broken > 0).then_some(RowWarning::BrokenRequests(self.broken));
-        let unknown = Some(self.changes.count_finished_unknown()).filter(|count| *count > 0);
-        undecodable.into_iter().chain(broken).chain(unknown.map(RowWarning::UnknownLeftOut)).collect()
+        undecodable.into_iter().chain(broken).collect()
     }
 
     fn count_later(&mut self, message: &LogMessage<'_>) {

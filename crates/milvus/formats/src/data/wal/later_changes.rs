@@ -21,8 +21,6 @@ pub struct LaterChanges {
     changes: BTreeMap<u64, LaterChange>,
     /// The changes that have ended each shard, oldest first: their times and IDs.
     ends: BTreeMap<(CollectionId, String), Vec<(HybridTs, u64)>>,
-    /// The IDs of broadcasts of an unknown type whose tasks are finished in the keys.
-    finished_unknown: BTreeSet<u64>,
 }
 
 /// A change after the revision.
@@ -50,14 +48,11 @@ impl LaterChanges {
         }
 
         let time = message.time;
-        let is_unknown = matches!(broadcast.kind, BroadcastKind::Unknown(_));
         if !replay.lacks(physical, time, broadcast) {
-            if is_unknown && replay.may_lack(physical, time) {
-                self.finished_unknown.insert(broadcast.id);
-            }
             return;
         }
 
+        let is_unknown = matches!(broadcast.kind, BroadcastKind::Unknown(_));
         // After a crash, Milvus may send a change again. The first message counts.
         let new = LaterChange {
             broadcast,
@@ -133,12 +128,6 @@ impl LaterChanges {
             }
         }
         applicable
-    }
-
-    /// The number of broadcasts of an unknown type that are not replayed, because the keys have their result.
-    #[must_use]
-    pub fn count_finished_unknown(&self) -> u64 {
-        self.finished_unknown.len() as u64
     }
 }
 

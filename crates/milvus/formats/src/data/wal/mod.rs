@@ -24,6 +24,7 @@ mod switch;
 mod transactions;
 mod woodpecker;
 
+pub(crate) use self::streaming::SHARD;
 pub use self::delete_order::HiddenDeletes;
 pub use self::flushed_rows::{FlushedRows, GrowingSegments};
 pub use self::later_changes::{LaterChange, LaterChanges};

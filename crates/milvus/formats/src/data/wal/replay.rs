@@ -164,6 +164,11 @@ impl Replay {
         shards.is_some_and(|shards| shards.values().any(|shard| time >= shard.checkpoint))
     }
 
+    /// The collections that have a shard in a physical channel.
+    pub(crate) fn collections_of(&self, physical: &str) -> impl Iterator<Item = CollectionId> {
+        self.shards.get(physical).into_iter().flat_map(BTreeMap::keys).copied()
+    }
+
     /// Whether a broadcast is in the period of the replay, and the keys lack its result.
     pub(super) fn lacks(&self, physical: &str, time: HybridTs, change: Broadcast) -> bool {
         let is_finished = self.is_task_finished.get(&change.id).copied();

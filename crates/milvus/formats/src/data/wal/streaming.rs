@@ -23,7 +23,7 @@ pub(crate) const TYPE: &str = "_t";
 const TIME: &str = "_tt";
 pub(crate) const HEADER: &str = "_h";
 const TRANSACTION: &str = "_tx";
-pub(super) const SHARD: &str = "_vc";
+pub(crate) const SHARD: &str = "_vc";
 pub(crate) const BROADCAST: &str = "_bh";
 const CIPHER: &str = "_ch";
 /// The number of a chunk, and the number of chunks, in a part of a message that Milvus has split (after 3.0.1).
