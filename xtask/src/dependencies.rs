@@ -13,6 +13,7 @@ use crate::shell;
 /// The folders of the product's crates below `crates/`, from the bottom up. A crate may use only lower layers.
 const LAYERS: &[&[&str]] = &[
     &["common/basics", "common/text", "common/paged", "common/test-support"],
+    &["milvus/settings"],
     &["common/tls", "store/raft", "store/state", "milvus/formats", "backup/catalog", "backup/deployment"],
     &["common/api", "common/object-storage", "store/cluster", "store/disk"],
     &["store/server", "store/ctl", "milvus/client", "milvus/queues", "backup/s3-endpoint"],
@@ -55,6 +56,11 @@ const PROHIBITIONS: &[Prohibition] = &[
         of: &["store/disk", "backup/deployment"],
         links: &["tokio"],
         reason: "its callers expect it to block",
+    },
+    Prohibition {
+        of: &["backup/archive"],
+        links: &["backup/deployment", "milvus/logical"],
+        reason: "an archive does not depend on how Milvus is run, or on the other format of backups",
     },
     Prohibition { of: &["common/object-storage"], links: &["tonic"], reason: "buckets need no gRPC" },
     Prohibition {

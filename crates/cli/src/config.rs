@@ -7,7 +7,7 @@ use eyrie_archive::config::{Config, QueueConfig};
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_deployment::init::Secrets;
 use eyrie_deployment::init::config::fill_in;
-use eyrie_deployment::settings::read_settings;
+use eyrie_milvus_settings::read_settings;
 use eyrie_object_storage::bucket::{Secret, SecretSource};
 use yaml_serde::Value;
 
@@ -65,7 +65,7 @@ pub(crate) fn parse(text: &str) -> Result<Config> {
         return Err(invalid("`milvus.config` must be the absolute path of Milvus's milvus.yaml"));
     };
     let settings = read_settings(path).map_err(|error| {
-        invalid(error.cause()).context("`milvus.config`").advise(
+        invalid(error.what()).context("`milvus.config`").advise(
             "correct that file or its path. To read the archive without that file, pass --archive ADDRESS instead of \
              --config",
         )

@@ -34,8 +34,6 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::exit;
 
-use eyrie_archive::leases::Leasing;
-
 /// The result of a command or of a step. An error has been printed, and only its exit code is left.
 type Exit<T = i32> = Result<T, i32>;
 
@@ -70,12 +68,6 @@ pub fn main() -> ! {
     let program = program.to_string_lossy().into_owned();
     let args: Vec<OsString> = args.collect();
     let called = Path::new(&program).file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
-    match args.first().and_then(|command| command.to_str()) {
-        // it chooses for each of its commands
-        Some(command) if command == "backup" || is_main_command(command) => {}
-        Some("agent" | "console" | "doctor" | "up") => Leasing::LateForViews.apply(),
-        _ => Leasing::Strict.apply(),
-    }
 
     let (Ok(code) | Err(code)) = match called.as_str() {
         "etcd" => match args.first().and_then(|word| proxy::COMMANDS.into_iter().find(|command| word == command)) {

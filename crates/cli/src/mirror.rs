@@ -152,8 +152,7 @@ fn open(arguments: &Arguments) -> Result<(Bucket, Bucket), Refusal> {
     if source.endpoint == target.endpoint && source.url.overlaps(&target.url) {
         return Err(Refusal::Overlap(source.url, target.url));
     }
-    eyrie_object_storage::bucket::outlast_throttling();
-    let open = |config: &BucketConfig| Bucket::open(config).map_err(Refusal::Storage);
+    let open = |config: &BucketConfig| Bucket::open(&config.clone().patient(true)).map_err(Refusal::Storage);
     Ok((open(&source)?, open(&target)?))
 }
 

@@ -4,7 +4,7 @@
 use std::io::Write;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use eyrie_text::{safe_json, safe_text};
+use eyrie_text::{ArchiveFlags, Explain, safe_json, safe_text};
 use tokio::sync::Notify;
 
 /// Exit code for a closed pipe (128 + SIGPIPE).
@@ -30,8 +30,9 @@ pub(crate) fn is_verbose() -> bool {
 }
 
 /// An error as text; with `-v`, also the chain of its sources.
-pub(crate) fn describe_error(error: &dyn std::fmt::Display) -> String {
-    if is_verbose() { format!("{error:#}") } else { error.to_string() }
+pub(crate) fn describe_error(error: &dyn Explain, flags: &ArchiveFlags) -> String {
+    let causes = if is_verbose() { error.list_causes() } else { Vec::new() };
+    causes.iter().fold(error.explain(flags), |text, cause| format!("{text}\n  Caused by: {cause}"))
 }
 
 /// Prints the result of a command that ends with it. If the pipe is closed, the process exits without a message.

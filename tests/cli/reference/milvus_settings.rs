@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 
 use super::{check_generated_part, format_row, read_source};
 
-const SOURCE: &str = "crates/backup/deployment/src/settings/table.rs";
+const SOURCE: &str = "crates/milvus/settings/src/table.rs";
 /// Each list's constant, and its heading.
 const LISTS: [(&str, &str); 4] = [
     ("FOLLOWED", "Settings that Eyrie follows"),

@@ -23,7 +23,7 @@ const SECTIONS: [(&str, &str, &str); 17] = [
     ("tail", "TailSection", "backup/archive/src/config/mod.rs"),
     ("retention", "Policy", "backup/catalog/src/retention/policy.rs"),
     ("retention.fulls", "Rule", "backup/catalog/src/retention/policy.rs"),
-    ("logical", "LogicalSection", "milvus/logical/src/commands/scheduled.rs"),
+    ("logical", "LogicalSection", "milvus/formats/src/data/logical/schedule.rs"),
     ("agent", "AgentSection", "backup/archive/src/config/agent.rs"),
     ("agent.notify", "Target", "backup/archive/src/config/agent.rs"),
     ("console", "ConsoleSection", "backup/archive/src/config/agent.rs"),

@@ -9,7 +9,7 @@ use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_restore::heal::{self, HealReport, HealRequest};
 use eyrie_restore::live::{self, BucketReport, BucketVerdict, DamagedCollection};
-use eyrie_text::command;
+use eyrie_text::{ArchiveFlags, command};
 use serde::{Deserialize, Serialize};
 
 use crate::clock::Now;
@@ -109,7 +109,8 @@ fn describe(report: &BucketReport, config: &Config) -> String {
             hidden.name = format!("collection {id}");
         }
         for file in hidden.segments.iter_mut().flat_map(|segment| &mut segment.files) {
-            file.snapshots.fill(format!("that `{heal}` lists", heal = command!("heal --dry-run")));
+            file.snapshots
+                .fill(format!("that `{heal}` lists", heal = command!("heal --dry-run").on(ArchiveFlags::NONE)));
         }
         hidden.to_string()
     };

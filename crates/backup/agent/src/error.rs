@@ -1,6 +1,7 @@
 //! The error of the agent's own work.
 
 use eyrie_archive::Error;
+use eyrie_archive::findings::Remedy;
 
 /// Why a job, a drill, a notification or a check of a recovery has failed. It is shown as a part of a longer message.
 #[derive(Debug, thiserror::Error)]
@@ -12,7 +13,7 @@ pub enum AgentError {
     #[error("{}", .0.what())]
     Unreadable(#[source] Error),
     /// A request to Milvus has failed.
-    #[error("{}", .0.what)]
+    #[error("{}", .0.what())]
     Milvus(#[from] eyrie_milvus_logical::Error),
     /// A process, a socket, a key or a logical backup has failed.
     #[error(transparent)]
@@ -42,6 +43,18 @@ pub enum AgentError {
 impl AgentError {
     pub(crate) fn other(source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
         Self::Other(source.into())
+    }
+
+    /// What has failed, and the advice if there is any.
+    pub(crate) fn split(&self) -> (String, Option<Remedy>) {
+        match self {
+            Self::Operation(error) => (error.what(), Some(error.remedy())),
+            Self::Step { what, source } => {
+                let (cause, remedy) = source.split();
+                (format!("{what}: {cause}"), remedy)
+            }
+            other => (other.to_string(), None),
+        }
     }
 
     /// Prepends what has failed, without a final colon.

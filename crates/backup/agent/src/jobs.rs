@@ -18,7 +18,7 @@ use eyrie_catalog::{Policy, names};
 use eyrie_milvus_logical::scheduled::{self, ScheduledRun};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_text::{command, plural};
+use eyrie_text::{ArchiveFlags, command, plural};
 
 use crate::AgentHandle;
 use crate::bucket::{self, BucketOutcome};
@@ -174,7 +174,7 @@ fn damage(report: &Report) -> String {
         plural(report.damaged_files, "damaged file"),
         plural(report.catalog.len() as u64, "catalog error"),
         report.describe_first_damage(),
-        verify = command!("verify")
+        verify = command!("verify").on(ArchiveFlags::NONE)
     )
 }
 

@@ -281,7 +281,7 @@ impl ArchiveFollower {
 
 fn report_no_response(monitor: &Monitor) {
     let error = Error::from(storage::Error::new(storage::ErrorKind::Unavailable, "no response yet"));
-    monitor.status.set_archive_slow(error.to_string());
+    monitor.status.set_archive_slow(error.what());
     monitor.archive.send_modify(|known| known.failure = Some(error));
 }
 

@@ -12,7 +12,7 @@ use eyrie_archive::progress::Reporter;
 use eyrie_archive::state_file;
 use eyrie_catalog::Catalog;
 use eyrie_restore::live::{ApiState, RunningMilvus};
-use eyrie_text::command;
+use eyrie_text::{ArchiveFlags, command};
 
 use crate::Monitor;
 use crate::assessment::{MilvusReleases, find_last_drill, name_releases};
@@ -91,7 +91,7 @@ impl Watcher<'_> {
             self.reporter.warn(format!(
                 "no restore was tested with {}, and the agent has no private key for that. Next: run `{}`",
                 name_releases(&names),
-                command!("drill --identity FILE")
+                command!("drill --identity FILE").on(ArchiveFlags::NONE)
             ));
         } else {
             self.monitor.status.set_untested_releases(names.clone());

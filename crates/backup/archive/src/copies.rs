@@ -3,6 +3,7 @@
 use eyrie_catalog::record::Stored;
 use eyrie_catalog::{Entry, Reading, names};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig};
+use eyrie_text::Explain;
 use tokio::sync::OnceCell;
 
 use super::Archive;
@@ -52,11 +53,12 @@ impl OtherCopy {
         let pin = of.pin.as_ref().map(|pin| pin.beside(&bucket));
         // the copy's own warnings would be taken for those of the archive
         let mut archive = Archive::new(bucket, &of.identities, pin).silence();
+        archive.leasing = of.leasing;
         archive.scratch.clone_from(&of.scratch);
         archive.lease_time = of.for_view().lease_time;
 
         if let Some(Err(error)) = archive.pin.as_ref().map(PinFile::read) {
-            of.warn_of_pin(error.to_string());
+            of.warn_of_pin(error.explain(&of.flags));
         }
         let reading = archive.read_catalog().await?;
         if let Some(damage) = reading.damage.iter().find(|damage| super::differs_from_pin(damage)) {

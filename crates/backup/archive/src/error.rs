@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use eyrie_object_storage as storage;
-use eyrie_text::{advice, command, command_name};
+use eyrie_text::{Advice, Remedial, advice, command, command_name};
 
 use crate::findings::Remedy;
 
@@ -100,6 +100,10 @@ impl ErrorKind {
         }
     }
 
+    fn advice(self) -> Option<Advice> {
+        self.remedy().to_advice()
+    }
+
     /// The advice of an error that has none of its own.
     fn remedy(self) -> Remedy {
         let step = match self {
@@ -155,54 +159,13 @@ impl ErrorKind {
     }
 }
 
-/// A failed operation: its kind, what failed and why, and advice.
-///
-/// Formats as what failed, what is safe, and on a second line the next step for the user. `{:#}` adds the chain of its
-/// sources.
-#[derive(Debug, Clone)]
-pub struct Error {
-    pub kind: ErrorKind,
-    /// What failed. Empty if the cause says it.
-    pub context: String,
-    /// Why it failed.
-    pub cause: String,
-    /// Overrides the remedy of `kind`.
-    remedy: Option<Arc<Remedy>>,
-    source: Option<Arc<dyn std::error::Error + Send + Sync>>,
-}
+eyrie_text::error_type!(ErrorKind, Remedy, ());
 
 impl Error {
-    /// Creates an error with the advice of its kind. The cause has no final full stop.
-    pub fn new(kind: ErrorKind, cause: impl Into<String>) -> Self {
-        Self { kind, context: String::new(), cause: cause.into(), remedy: None, source: None }
-    }
-
-    /// Prepends context: what failed, without a final colon.
-    #[must_use]
-    pub fn context(mut self, context: impl fmt::Display) -> Self {
-        self.context = match self.context.as_str() {
-            "" => context.to_string(),
-            inner => format!("{context}: {inner}"),
-        };
-        self
-    }
-
     /// The refusal of a request, with the words and the advice of the error that has prevented it.
     pub fn refusal(error: impl Into<Self>) -> Self {
         let error = error.into();
         Self::new(ErrorKind::Request, error.what()).advise(error.remedy()).caused_by(error)
-    }
-
-    /// Replaces the advice: by a remedy, or by an imperative sentence without a final full stop.
-    #[must_use]
-    pub fn advise(self, remedy: impl Into<Remedy>) -> Self {
-        Self { remedy: Some(Arc::new(remedy.into())), ..self }
-    }
-
-    /// Keeps the error that has led to this one.
-    #[must_use]
-    pub fn caused_by(self, source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
-        Self { source: Some(source.into().into()), ..self }
     }
 
     /// Whether a file is in an archive tier, and must be thawed first.
@@ -233,38 +196,6 @@ impl Error {
         let safe = if kind.safe().is_empty() { error.kind.safe() } else { "" };
         let remedy = error.next_step().map(|next| Arc::new(next.into()));
         Self { remedy, ..Self::new(kind, eyrie_text::error_line(&error.what, safe, None)) }
-    }
-
-    /// What failed and why, without advice.
-    pub fn what(&self) -> String {
-        match self.context.as_str() {
-            "" => self.cause.clone(),
-            context => format!("{context}: {}", self.cause),
-        }
-    }
-
-    /// The remedy in words; that of the kind, if only the request can word it.
-    pub fn next_step(&self) -> String {
-        self.remedy().words().or_else(|| self.kind.remedy().words()).unwrap_or_default()
-    }
-}
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&eyrie_text::error_message(&self.what(), self.kind.safe(), &self.next_step()))?;
-        if f.alternate() {
-            for source in std::iter::successors(std::error::Error::source(self), |error| error.source()) {
-                // a second line is advice
-                write!(f, "\n  Caused by: {}", source.to_string().lines().next().unwrap_or_default())?;
-            }
-        }
-        Ok(())
-    }
-}
-
-impl std::error::Error for Error {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        self.source.as_deref().map(|source| source as _)
     }
 }
 
@@ -301,11 +232,10 @@ impl From<eyrie_catalog::Error> for Error {
             Archive::InvalidPolicy => ErrorKind::Config,
             // Users' texts are parsed before; this is a name that this crate has made.
             Archive::InvalidText => {
-                return Self::new(ErrorKind::Internal, error.what).advise("use a newer version of eyrie");
+                return Self::new(ErrorKind::Internal, error.what()).advise("use a newer version of eyrie");
             }
         };
-        let remedy = error.next_step().map(|next| Arc::new(next.into()));
-        Self { remedy, ..Self::new(kind, &error.what) }.caused_by(error)
+        Self::wrap(kind, error)
     }
 }
 
@@ -334,12 +264,6 @@ impl From<eyrie_disk::Error> for Error {
     }
 }
 
-impl From<eyrie_deployment::Error> for Error {
-    fn from(error: eyrie_deployment::Error) -> Self {
-        Self::new(ErrorKind::Request, error.cause()).advise(error.next_step().to_owned()).caused_by(error)
-    }
-}
-
 impl From<tokio::task::JoinError> for Error {
     fn from(error: tokio::task::JoinError) -> Self {
         Self::new(ErrorKind::Internal, error.to_string()).context("internal task failed").caused_by(error)
@@ -349,6 +273,7 @@ impl From<tokio::task::JoinError> for Error {
 #[cfg(test)]
 mod tests {
     use eyrie_disk::datadir::{Kind, refusal};
+    use eyrie_text::{ArchiveFlags, Explain};
 
     use super::*;
 
@@ -371,8 +296,7 @@ mod tests {
 
         let chain = std::iter::successors(std::error::Error::source(&error), |error| error.source());
         assert!(chain.last().unwrap().is::<std::io::Error>());
-        let causes = "\n  Caused by: cannot write /data: permission denied.\n  Caused by: permission denied";
-        assert_eq!(format!("{error:#}"), format!("{error}{causes}"));
+        assert_eq!(error.list_causes(), ["cannot write /data: permission denied", "permission denied"]);
     }
 
     #[test]
@@ -381,7 +305,7 @@ mod tests {
         assert_eq!(taken.to_string(), "/data is empty. Nothing was changed.\n  Next: check --data-dir.");
         let newer = Error::from(eyrie_catalog::index::decode_piece(b"{\"index\":99}\n").unwrap_err());
         assert_eq!(
-            (newer.kind, newer.next_step().as_str()),
+            (newer.kind, newer.next_step(ArchiveFlags::NONE).as_str()),
             (ErrorKind::ArchiveNewer, "use the newer version of eyrie")
         );
     }

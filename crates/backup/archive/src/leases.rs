@@ -33,16 +33,15 @@ static RELEASES: Mutex<Vec<JoinHandle<()>>> = Mutex::new(Vec::new());
 /// Shared by the tasks that are writing a lease. Each keeps the leases of its archive from being dropped.
 static WRITES: RwLock<()> = RwLock::const_new(());
 
-static LEASING: Mutex<Option<Leasing>> = Mutex::new(None);
-
-/// Which reads of a process may begin without a lease. The program chooses that for each command, which cannot relax it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// Which reads of a command may begin without a lease.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Leasing {
     /// None: a [view](Archive::for_view) writes its lease first, too.
     Strict,
     /// The leases of a [view](Archive::for_view), for some seconds.
+    #[default]
     LateForViews,
-    /// All before the execution of a plan: the process only shows a plan, or works under the lease of a recovery.
+    /// All before the execution of a plan: the command only shows a plan, or works under the lease of a recovery.
     OnlyForExecutions,
 }
 
@@ -280,26 +279,14 @@ impl Drop for Written {
 }
 
 impl LeaseTime {
-    /// The lease time of a configuration's archive in this process.
+    /// The lease time of a configuration's archive.
     pub(crate) fn choose(config: &Config) -> Self {
-        match Leasing::of_process() {
+        match config.caller.leasing {
             Leasing::OnlyForExecutions => Self::AtExecution,
             // each lease that cannot be deleted stays as an empty file
             _ if config.append_only => Self::AfterDelay,
             _ => Self::AtOnce,
         }
-    }
-}
-
-impl Leasing {
-    /// Makes it that of this process, unless a stricter one was applied. The program calls this before it runs a command.
-    pub fn apply(self) {
-        let mut applied = lock(&LEASING);
-        *applied = Some(applied.unwrap_or(self).min(self));
-    }
-
-    pub(crate) fn of_process() -> Self {
-        lock(&LEASING).unwrap_or(Self::LateForViews)
     }
 }
 

@@ -12,6 +12,7 @@ use eyrie_catalog::{Damage, Link, PointInTime, Reading, TimelineId};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
+use eyrie_text::{ArchiveFlags, Explain};
 
 use super::copies::OtherCopies;
 use super::leases::{LeaseTime, Leases, Leasing};
@@ -57,6 +58,8 @@ pub struct Archive {
     pub(crate) leases: Arc<Leases>,
     pub(crate) lease_time: LeaseTime,
     pub(crate) leasing: Leasing,
+    /// The flags with which the user has named it.
+    pub flags: ArchiveFlags,
 }
 
 /// The last reading of a catalog, and when it began.
@@ -87,7 +90,13 @@ impl Archive {
     pub(crate) fn with_config(config: &Config, bucket: Bucket, identities: &Identities) -> Self {
         // an earlier state lacks the newest record that this machine has seen
         let pin = (!bucket.is_earlier_state()).then(|| config.pin(&bucket));
-        Self { scratch: config.temp_dir(), lease_time: LeaseTime::choose(config), ..Self::new(bucket, identities, pin) }
+        Self {
+            scratch: config.temp_dir(),
+            lease_time: LeaseTime::choose(config),
+            leasing: config.caller.leasing,
+            flags: config.caller.flags.clone(),
+            ..Self::new(bucket, identities, pin)
+        }
     }
 
     pub(crate) fn new(bucket: Bucket, identities: &Identities, pin: Option<PinFile>) -> Self {
@@ -107,7 +116,8 @@ impl Archive {
             shared: None,
             leases: Arc::default(),
             lease_time: LeaseTime::AtExecution,
-            leasing: Leasing::of_process(),
+            leasing: Leasing::default(),
+            flags: ArchiveFlags::default(),
         }
     }
 
@@ -284,7 +294,7 @@ impl Archive {
     pub fn pinned(&self) -> Option<Link> {
         let Some(pin) = &self.pin else { return self.expected };
         pin.read().unwrap_or_else(|error| {
-            self.warn_of_pin(error.to_string());
+            self.warn_of_pin(error.explain(&self.flags));
             None
         })
     }

@@ -3,7 +3,6 @@
 //! Whoever can write to an archive could name any file or variable in it. So values are only taken from fixed variables,
 //! and from the user.
 
-use eyrie_deployment::init::config::IDENTITY;
 use eyrie_milvus_queues::QueueConfig;
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl, Secret, SecretSource};
 
@@ -82,7 +81,7 @@ pub fn list_secrets<'a>(config: &'a mut Config) -> Vec<SecretSlot<'a>> {
     for (index, target) in agent.notify.iter_mut().enumerate() {
         add(&format!("notify-{}", index + 1), &format!("URL of webhook {}", index + 1), target.webhook_from.as_mut());
     }
-    add(IDENTITY, "private key for drills", agent.drill_identity.as_mut());
+    add("identity", "private key for drills", agent.drill_identity.as_mut());
     add("console-identity", "private key for the console", console.identity.as_mut());
     add("console-read-token", "read token of the console", console.read_token.as_mut());
     add("console-admin-token", "admin token of the console", console.admin_token.as_mut());

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use eyrie_catalog::names::Encoding;
 use eyrie_catalog::record::{Inline, StoredSetup};
 use eyrie_catalog::{Catalog, Sha256, TimelineId, UnixMillis};
-use eyrie_deployment::settings::{EffectiveSettings, read_settings};
 use eyrie_milvus_queues::QueueConfig;
+use eyrie_milvus_settings::{EffectiveSettings, read_settings};
 use eyrie_object_storage::bucket::{BucketConfig, SecretSource};
 use eyrie_object_storage::crypto::{Compress, Recipients, open, seal};
 use serde::{Deserialize, Serialize};
@@ -48,7 +48,7 @@ impl Setup {
         let Some(section) = &config.milvus else { return Ok(None) };
         let milvus = section.settings.as_deref().map(read_settings).transpose();
         let milvus =
-            milvus.map_err(|error| Error::new(ErrorKind::Config, error.cause()).context("`milvus.settings`"))?;
+            milvus.map_err(|error| Error::new(ErrorKind::Config, error.what()).context("`milvus.settings`"))?;
         let milvus = milvus.map(|settings| settings.effective).unwrap_or_default();
 
         let mut config = without_secrets(config.clone());
@@ -140,7 +140,8 @@ impl Setup {
         let archive = &given.archive;
         let state = given.state.clone();
         let source = SourceSection { endpoints: stored.source.endpoints, ..SourceSection::default() };
-        let mut config = Config { source, milvus: stored.milvus, archive: archive.clone(), state, ..Config::default() };
+        let mut config = Config { source, milvus: stored.milvus, archive: archive.clone(), state, ..Config::default() }
+            .for_caller(&given.caller);
         let Some(section) = &mut config.milvus else { return Ok(config) };
         (section.user, section.password, section.cert_file, section.key_file) = (None, None, None, None);
 
@@ -379,7 +380,7 @@ mod tests {
         let given = Config { state: Some("/pins".into()), ..Config::default() };
         let refusal = setup.config_for_restore(&given, &|_| None).unwrap_err();
         for variable in [ACCESS_KEY, SECRET_KEY, KAFKA_PASSWORD, ETCD_PASSWORD] {
-            assert!(refusal.next_step().contains(variable), "{refusal}");
+            assert!(refusal.next_step(eyrie_text::ArchiveFlags::NONE).contains(variable), "{refusal}");
         }
         let config = setup.config_for_restore(&given, &|_| Some(Secret::new("typed"))).unwrap();
         assert_eq!(config.state, given.state);

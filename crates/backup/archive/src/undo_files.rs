@@ -1,8 +1,8 @@
 //! The journals and locks that an undo keeps in the archive. No other file can be reached through them.
 
 use bytes::Bytes;
-use eyrie_milvus_logical::lock::{LockGuard, Unclaimed};
 use eyrie_object_storage::bucket::{Bucket, newest_versions};
+use eyrie_object_storage::lock::{LockGuard, Taken};
 use futures::TryStreamExt;
 
 use super::Archive;
@@ -56,12 +56,8 @@ impl UndoFiles<'_> {
     ///
     /// # Errors
     /// As [`LockGuard::take`].
-    pub async fn lock(
-        &self,
-        name: &str,
-        taken: impl Fn(&str) -> eyrie_milvus_logical::Error,
-    ) -> Result<LockGuard, Unclaimed> {
-        LockGuard::take(self.0, &key_of(name), taken).await
+    pub async fn lock(&self, name: &str) -> Result<Result<LockGuard, Taken>> {
+        Ok(LockGuard::take(self.0, &key_of(name)).await?)
     }
 }
 

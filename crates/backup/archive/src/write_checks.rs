@@ -2,7 +2,7 @@
 
 use eyrie_catalog::limits::COLLECTIONS_NAMED_MAX;
 use eyrie_catalog::record::{CheckState, MissingWrites, NamedPoint, WriteCheck};
-use eyrie_text::{ProposedCommand, command, shell_word};
+use eyrie_text::{ArchiveFlags, ProposedCommand, command, shell_word};
 
 use crate::wording::plural;
 
@@ -25,8 +25,9 @@ pub fn describe_write_check(check: &WriteCheck) -> String {
     }
 }
 
-/// What to do about a check, without a full stop. `command` writes a command for the user.
-pub fn advise_on_write_check(check: &WriteCheck, command: impl Fn(ProposedCommand) -> String) -> String {
+/// What to do about a check, without a full stop.
+pub fn advise_on_write_check(check: &WriteCheck, flags: &ArchiveFlags) -> String {
+    let command = |command: ProposedCommand| command.quote(flags);
     let acknowledge = command(command!("acknowledge"));
     if !check.is_of_restore() {
         let cure = match &check.point {

@@ -75,6 +75,7 @@ impl BackupJob {
         let milvus = milvus.map(|milvus| milvus.copied_to(&archive));
         let source = Source::connect(&config.source()?).await?;
         let archive = unguarded::open_with_pin(&config, archive);
+        let reporter = reporter.with_flags(&config.caller.flags);
         Ok(Self { source, archive, milvus, seal_to, config, reporter })
     }
 

@@ -1,10 +1,9 @@
 //! The error type of this crate. [`Damage`] and [`Fault`] are findings: reading continues after them.
 
-use std::borrow::Cow;
 use std::fmt;
 
 use eyrie_basics::InvalidText;
-use eyrie_text::command;
+use eyrie_text::{Advice, advice, command};
 
 use crate::catalog::{Damage, Fault};
 
@@ -39,57 +38,38 @@ pub enum ErrorKind {
     InvalidText,
 }
 
-/// A failed operation. This crate changes nothing, so its caller knows what is safe.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{}", eyrie_text::error_line(&self.what, "", self.next_step()))]
-pub struct Error {
-    pub kind: ErrorKind,
-    /// What failed and why, without advice.
-    pub what: String,
-    /// The findings behind [`ErrorKind::NoBeginning`].
-    pub(crate) damage: Vec<Damage>,
-    next: Option<Cow<'static, str>>,
-}
+impl ErrorKind {
+    /// This crate changes nothing, so its caller knows what is safe.
+    fn safe(self) -> &'static str {
+        ""
+    }
 
-impl Error {
-    /// Creates an error with the advice of its kind.
-    pub(crate) fn new(kind: ErrorKind, what: impl Into<String>) -> Self {
-        let next = match kind {
-            ErrorKind::Newer => Some("use the newer version of eyrie".into()),
-            ErrorKind::NoBeginning => Some(Cow::Owned(format!(
+    fn advice(self) -> Option<Advice> {
+        Some(match self {
+            Self::Newer => "use the newer version of eyrie".into(),
+            Self::NoBeginning => advice!(
                 "if the bucket has versioning, pass --as-of with an earlier time. Otherwise restore the catalog files \
                  from a copy of the bucket, or run `{}`",
                 command!("rebuild --dry-run")
-            ))),
-            ErrorKind::TakenOver => Some("only one writer may be active: stop one of the two writers".into()),
-            ErrorKind::Occupied => Some("restore into an empty bucket or under another root path".into()),
-            _ => None,
-        };
-        Self { kind, what: what.into(), damage: Vec::new(), next }
+            ),
+            Self::TakenOver => "only one writer may be active: stop one of the two writers".into(),
+            Self::Occupied => "restore into an empty bucket or under another root path".into(),
+            _ => return None,
+        })
     }
+}
 
+// The details are the findings behind `ErrorKind::NoBeginning`.
+eyrie_text::error_type!(ErrorKind, Advice, Vec<Damage>);
+
+impl Error {
     pub(crate) fn no_beginning(damage: Vec<Damage>) -> Self {
         let what = "the archive has neither a readable first record nor a readable checkpoint";
-        Self { damage, ..Self::new(ErrorKind::NoBeginning, what) }
+        Self { details: damage, ..Self::new(ErrorKind::NoBeginning, what) }
     }
 
     pub(crate) fn rejected(why: impl fmt::Display) -> Self {
         Self::new(ErrorKind::RecordRejected, format!("the record was not written: {why}"))
-    }
-
-    /// Prepends context.
-    pub(crate) fn context(self, context: impl fmt::Display) -> Self {
-        Self { what: format!("{context}: {}", self.what), ..self }
-    }
-
-    /// Replaces the advice of the kind.
-    pub(crate) fn advise(self, next: impl Into<Cow<'static, str>>) -> Self {
-        Self { next: Some(next.into()), ..self }
-    }
-
-    /// Advice for the user.
-    pub fn next_step(&self) -> Option<&str> {
-        self.next.as_deref()
     }
 }
 

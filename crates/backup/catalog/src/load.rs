@@ -109,7 +109,7 @@ impl Load {
                 return Step::Get(names);
             }
             match (self.replay(start), start) {
-                (Err(Error { kind: ErrorKind::NoBeginning, damage, .. }), Some(seq)) => {
+                (Err(Error { kind: ErrorKind::NoBeginning, details: damage, .. }), Some(seq)) => {
                     let is_about = |one: &Damage| matches!(one, Damage::Checkpoint { seq: of, .. } if *of == seq);
                     corrupt.extend(damage.into_iter().filter(is_about));
                     below = Seq(seq.0 - 1);

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use eyrie_text::command;
+use eyrie_text::{advice, command};
 use serde::{Serialize, Serializer};
 
 use crate::record::Stored;
@@ -197,7 +197,7 @@ fn incomplete(lack: &MissingData, before: Option<RevisionPoint>, after: Option<R
     let nearest = nearest(&before, &after);
     let what =
         format!("this point in time cannot be restored completely: {lack}. Nearest complete points in time: {nearest}");
-    Error::new(ErrorKind::ObjectsMissing, what).advise(format!(
+    Error::new(ErrorKind::ObjectsMissing, what).advise(advice!(
         "restore everything else with --partial; or choose another point in time ({}); or, if Milvus's bucket is \
          intact, use --metadata-only",
         command!("list")

@@ -1,6 +1,6 @@
 //! The steps of a restore, as its plan lists them before anything is changed.
 
-use eyrie_text::command;
+use eyrie_text::{ArchiveFlags, command};
 use serde::Serialize;
 
 use crate::{
@@ -71,10 +71,10 @@ pub struct RestoreSteps {
 
 impl RestoreSteps {
     /// The steps for the metadata of a recovery point, and for the data directories of these members.
-    pub fn new(target: &RecoveryPoint, members: &[String]) -> Self {
+    pub fn new(target: &RecoveryPoint, members: &[String], flags: &ArchiveFlags) -> Self {
         let mut plan = Self {
-            lost: lost_by_time(target),
-            lost_in_short: summarize_lost_by_time(target),
+            lost: lost_by_time(target, flags),
+            lost_in_short: summarize_lost_by_time(target, flags),
             notes: target.notes.clone(),
             ..Self::default()
         };
@@ -116,10 +116,10 @@ impl RestoreSteps {
     }
 }
 
-fn summarize_lost_by_time(target: &RecoveryPoint) -> Vec<String> {
+fn summarize_lost_by_time(target: &RecoveryPoint, flags: &ArchiveFlags) -> Vec<String> {
     let end = if target.gives_up.is_none() { target.known_until_ms } else { None };
     let has_later_changes = target.gives_up.is_some() || target.later_timeline.is_some();
-    let archived = format!("`{}` shows the changes that stay in the archive", command!("history"));
+    let archived = format!("`{}` shows the changes that stay in the archive", command!("history").on(flags));
     let later = match (end, has_later_changes) {
         (Some(end), false) => Some(format!("changes after {end}: the backup ends at that time")),
         (Some(end), true) => Some(format!("changes after {end}; {archived}")),
@@ -129,7 +129,7 @@ fn summarize_lost_by_time(target: &RecoveryPoint) -> Vec<String> {
     later.into_iter().chain(target.lacks.as_ref().map(ToString::to_string)).collect()
 }
 
-fn lost_by_time(target: &RecoveryPoint) -> Vec<String> {
+fn lost_by_time(target: &RecoveryPoint, flags: &ArchiveFlags) -> Vec<String> {
     let mut lost = Vec::new();
     if let Some(given) = target.gives_up {
         let until = given.to.at_ms.map_or(String::new(), |at| format!(" (until {at})"));
@@ -149,7 +149,7 @@ fn lost_by_time(target: &RecoveryPoint) -> Vec<String> {
     if let Some(newest) = target.later_timeline {
         lost.push(format!(
             "all changes on later timelines, up to timeline {newest}: they stay in the archive, and `{}` shows them",
-            command!("list")
+            command!("list").on(flags)
         ));
     }
     if let Some(lack) = &target.lacks {

@@ -10,7 +10,6 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_text::command;
 use serde::Serialize;
 
 use crate::{
@@ -292,8 +291,7 @@ impl Catalog {
         // a later timeline goes on using objects that it does not know to be damaged
         let may_need = |one: &ReferencedRange| one.meets(line.id, revision, revision) || one.timeline < line.id;
         if self.damaged_unnamed.values().flatten().any(may_need) {
-            let repair = command!("verify --read-data --repair");
-            let what = format!("more objects are damaged than the catalog can list; run: {repair}");
+            let what = "more objects are damaged than the catalog can list".to_owned();
             return Some(MissingData::DamagedObjects { path: None, what, count: 0 });
         }
 

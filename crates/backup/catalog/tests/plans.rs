@@ -63,7 +63,7 @@ fn a_restore_reads_the_full_the_tail_and_the_objects_that_are_not_there() {
     let archive = archive();
     let ask = RestoreRequest { at: PointInTime::Revision(Revision(25)), timeline: None, scope: Scope::Everything };
     let target = archive.catalog.resolve(ask).unwrap();
-    let mut plan = RestoreSteps::new(&target, &["m1".to_string(), "m2".to_string()]);
+    let mut plan = RestoreSteps::new(&target, &["m1".to_string(), "m2".to_string()], eyrie_text::ArchiveFlags::NONE);
     plan.add_copy(&entry("files/a", 1, &[]));
     let steps: Vec<String> = plan
         .steps
@@ -93,7 +93,7 @@ fn a_restore_of_an_earlier_timeline_does_not_say_that_the_archive_ends_there() {
     assert_eq!(target.later_timeline, None);
     target.later_timeline = Some(TimelineId(6));
 
-    let lost = RestoreSteps::new(&target, &[]).lost.join("; ");
+    let lost = RestoreSteps::new(&target, &[], eyrie_text::ArchiveFlags::NONE).lost.join("; ");
 
     assert!(!says!(lost, "archive_is_complete"), "{lost}");
     assert_says!(lost, "up_to_timeline", 6);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use eyrie_agent::doctor::{MemberStatus, Observations, ObservedMember, findings, observe_source, quota_bytes};
 use eyrie_archive::config::Config;
+use eyrie_text::ArchiveFlags;
 
 use crate::{ClusterView, Finding, Inspector, MemberView};
 
@@ -28,7 +29,7 @@ async fn inspect(config: Arc<Config>, diagnose: bool) -> ClusterView {
         Ok(seen) => seen,
         Err(error) => {
             let what = error.what();
-            let next = error.next_step();
+            let next = error.next_step(ArchiveFlags::NONE);
             let findings = vec![Finding { severity: "critical".into(), about: "cluster".into(), what, next }];
             return ClusterView { findings, ..ClusterView::default() };
         }

@@ -1,22 +1,11 @@
 //! The error of this crate.
 
 use std::path::Path;
-use std::sync::Arc;
+
+use eyrie_text::Advice;
 
 /// The result of this crate's functions.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
-
-/// What went wrong, what is still safe, and the next step.
-#[derive(Debug, Clone, thiserror::Error)]
-#[error("{}", self.message())]
-pub struct Error {
-    /// The kind of the cause.
-    pub kind: ErrorKind,
-    what: String,
-    safe: String,
-    next: Option<String>,
-    source: Option<Arc<dyn std::error::Error + Send + Sync>>,
-}
 
 /// The kind of an [`Error`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,12 +22,19 @@ pub enum ErrorKind {
     Failed,
 }
 
-impl Error {
-    /// An error without advice.
-    pub fn new(kind: ErrorKind, what: impl Into<String>) -> Self {
-        Self { kind, what: what.into(), safe: String::new(), next: None, source: None }
+impl ErrorKind {
+    fn safe(self) -> &'static str {
+        ""
     }
 
+    fn advice(self) -> Option<Advice> {
+        None
+    }
+}
+
+eyrie_text::error_type!(ErrorKind);
+
+impl Error {
     /// An error of the kind [`ErrorKind::Unsupported`], without advice.
     pub(crate) fn unsupported(what: impl Into<String>) -> Self {
         Self::new(ErrorKind::Unsupported, what)
@@ -49,48 +45,18 @@ impl Error {
         Self::new(kind, format!("{what}: {source}")).caused_by(source)
     }
 
-    /// Keeps the source of a cause that already describes it.
-    pub(crate) fn caused_by(self, source: impl std::error::Error + Send + Sync + 'static) -> Self {
-        Self { source: Some(Arc::new(source)), ..self }
-    }
-
     /// A failed operation on a file or a folder.
     pub(crate) fn of_file(verb: &str, path: &Path, source: impl std::error::Error + Send + Sync + 'static) -> Self {
         Self::caused(ErrorKind::Failed, &format!("cannot {verb} {}", path.display()), source)
     }
+}
 
-    /// Sets the next step, an imperative sentence.
-    #[must_use]
-    pub fn advise(self, next: impl Into<String>) -> Self {
-        Self { next: Some(next.into()), ..self }
-    }
-
-    /// Sets the next step, unless there is one.
-    #[must_use]
-    pub fn or_advise(self, next: &str) -> Self {
-        Self { next: self.next.or_else(|| Some(next.to_owned())), ..self }
-    }
-
-    /// Sets what is still safe.
-    #[must_use]
-    pub fn safe(self, safe: impl Into<String>) -> Self {
-        Self { safe: safe.into(), ..self }
-    }
-
-    /// The cause alone.
-    pub fn cause(&self) -> &str {
-        &self.what
-    }
-
-    /// The next step alone; empty if there is none.
-    pub fn next_step(&self) -> &str {
-        self.next.as_deref().unwrap_or_default()
-    }
-
-    fn message(&self) -> String {
-        match &self.next {
-            Some(next) => eyrie_text::error_message(&self.what, &self.safe, next),
-            None => eyrie_text::error_line(&self.what, &self.safe, None),
-        }
+impl From<eyrie_milvus_settings::Error> for Error {
+    fn from(error: eyrie_milvus_settings::Error) -> Self {
+        let kind = match error.kind {
+            eyrie_milvus_settings::ErrorKind::Unreadable => ErrorKind::NotFound,
+            eyrie_milvus_settings::ErrorKind::Unsupported => ErrorKind::Unsupported,
+        };
+        Self::wrap(kind, error)
     }
 }

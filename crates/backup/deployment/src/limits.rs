@@ -8,8 +8,6 @@ pub(crate) const REQUEST_TIMEOUT_FLAG: &str = "--request-timeout=60s";
 pub(crate) const ERROR_LINES_MAX: usize = 8;
 /// Maximum length of a name in Kubernetes that is also used as a label or in DNS.
 pub(crate) const NAME_BYTES_MAX: usize = 63;
-/// Maximum length of the full name of a setting of Milvus. Each name repeats those of its sections.
-pub(crate) const SETTING_NAME_BYTES_MAX: usize = 1024;
 /// Time in which the pod for the checks of `init` must start. It may have to pull its image.
 pub(crate) const CHECK_POD_START_LIMIT: Duration = Duration::from_secs(240);
 /// Seconds after which that pod ends by itself, if `init` was killed before it could delete it.

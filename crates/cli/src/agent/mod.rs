@@ -64,13 +64,13 @@ pub(crate) fn run(args: Vec<OsString>) -> Exit {
     let file = crate::config::named_or_found(arguments.config.as_ref()).or_refuse(Output::Text)?;
     let config = crate::config::read(&file).or_refuse(Output::Text)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| refused(&format!("cannot start: {error}")))?;
+    let runtime = runtime.map_err(|error| refused(format!("cannot start: {error}")))?;
     if arguments.test_notice {
         return Ok(runtime.block_on(test_notice(&config, arguments.output)));
     }
 
     let stop = runtime.block_on(async { stop() });
-    let stop = stop.map_err(|error| refused(&format!("cannot install signal handlers: {error}")))?;
+    let stop = stop.map_err(|error| refused(format!("cannot install signal handlers: {error}")))?;
     let Arguments { standby, take_over, accept_damage, output, .. } = arguments;
     let options = StartOptions { standby, take_over, accept_damage };
     let starting = Agent::start(config.clone(), &file, options, eyrie_agent::doctor::source_check(config.clone()));
@@ -81,7 +81,7 @@ pub(crate) fn run(args: Vec<OsString>) -> Exit {
         Some(Err(error)) if config.console == ConsoleSection::default() => {
             log::print(Level::Warning, &format!("the agent continues without a console: {error}"))
         }
-        Some(Err(error)) => return Err(refused(&error)),
+        Some(Err(error)) => return Err(refused(error).into()),
         None => {}
     }
 
@@ -95,7 +95,7 @@ pub(crate) fn run(args: Vec<OsString>) -> Exit {
         progress.finish();
         match ended {
             Ok(()) => Ok(DONE),
-            Err(error) if error.kind == ErrorKind::WriterActive => Err(refused(&error)),
+            Err(error) if error.kind == ErrorKind::WriterActive => Err(refused(error).into()),
             Err(error) => {
                 log::print(Level::Error, &error.to_string());
                 Err(ENDED)
@@ -108,9 +108,9 @@ pub(crate) fn run(args: Vec<OsString>) -> Exit {
 async fn test_notice(config: &Config, format: Output) -> i32 {
     let results = send_test_notice(config).await;
     if results.is_empty() {
-        return refused(
-            &"`agent.notify` has no receiver. Nothing was sent.\n  Next: add a receiver; docs/agent.md has examples.",
-        );
+        let why =
+            "`agent.notify` has no receiver. Nothing was sent.\n  Next: add a receiver; docs/agent.md has examples.";
+        return refused(why.to_owned()).into();
     }
 
     for (receiver, result) in &results {

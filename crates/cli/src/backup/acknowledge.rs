@@ -14,7 +14,7 @@ use super::{DONE, Output};
 #[derive(clap::Args)]
 pub(super) struct Acknowledge {
     #[command(flatten)]
-    settings: Settings,
+    pub(super) settings: Settings,
     /// Accept only that the archive would be lost together with Milvus's disk or server
     #[arg(long)]
     shared_place: bool,

@@ -18,7 +18,7 @@ use crate::output::out;
 #[derive(clap::Args)]
 pub(super) struct Check {
     #[command(flatten)]
-    settings: Settings,
+    pub(super) settings: Settings,
     #[command(flatten)]
     ages: AgeFlags,
     /// Do not read the configured store, for a monitor that cannot reach it
@@ -73,7 +73,7 @@ impl Check {
         let advisor = self.settings.advisor(Some(catalog));
         let verdict = protection::read(&archive, catalog).await;
         let mut warnings = examination.agent_warnings.clone();
-        warnings.extend(ShownWarning::of_shared_place(SharedPlace::of_all_copies(&config), catalog));
+        warnings.extend(ShownWarning::of_shared_place(SharedPlace::of_all_copies(&config), catalog, advisor.flags));
 
         let is_archive_only = self.archive_only || catalog.replica().is_some();
 
@@ -128,7 +128,7 @@ fn list_problems(assessment: &Assessment) -> Vec<String> {
 }
 
 /// The steps that the verdict does not have, and the findings on which the exit code does not depend.
-fn list_next_steps(assessment: &Assessment, advisor: Advisor) -> String {
+fn list_next_steps(assessment: &Assessment, advisor: Advisor<'_>) -> String {
     let mut lines: Vec<String> = Vec::new();
     for finding in assessment.findings.iter().filter(|finding| !protection::is_in_text(finding)) {
         let next = advisor.advise(finding);

@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 
-use eyrie_agent::assessment::quote;
 use eyrie_archive::config::Config;
 use eyrie_archive::wording::plural;
 use eyrie_archive::{Archive, Error, ErrorKind, Result};
@@ -30,7 +29,7 @@ The archive is only read, and no private key is needed. The replica is a valid a
 Exit code: 0 copied, 1 failed or the replica has damaged files (its earlier data is kept), 2 nothing was done.")]
 pub(super) struct CopyArchive {
     #[command(flatten)]
-    settings: Settings,
+    pub(super) settings: Settings,
     /// An empty bucket or folder, an earlier copy, or a name in the section `replicas` [default: all in that section]
     #[arg(long, value_name = "ADDRESS")]
     to: Option<String>,
@@ -49,8 +48,7 @@ impl CopyArchive {
         let config = self.settings.config().or_refuse(self.output)?;
         let mut codes = Vec::new();
         for target in self.targets(&config).or_refuse(self.output)? {
-            let (Ok(code) | Err(code)) = self.copy_to(&config, &target).await;
-            codes.push(code);
+            codes.push(self.copy_to(&config, &target).await.unwrap_or_else(|stop| stop.print(self.settings.typed())));
         }
         Ok(if codes.iter().all(|code| *code == codes[0]) { codes[0] } else { FAILED })
     }
@@ -114,13 +112,13 @@ impl CopyArchive {
                 .iter()
                 .map(|newest| format!("The replica's newest revision, {}, {newest}.\n", newest.revision)),
         );
-        page += &protection::details(&verdict, catalog, UnixMillis::now());
+        page += &protection::details(&verdict, catalog, UnixMillis::now(), self.settings.typed());
         if damaged > 0 || report.unusable.len() > report.lost_holds.len() {
             page += &format!(
                 "The replica needs files that are missing or damaged in the archive.\n  Next: run {}, then run this \
                  command again.\n  If the archive no longer has these files, the damage remains until the points in \
                  time that need them are removed from the replica, by its retention or by `forget`.\n",
-                quote(command!("verify --read-data --repair").on_named_archive())
+                command!("verify --read-data --repair").on_named_archive().quote(self.settings.typed())
             );
         } else {
             page.extend(report.lost_holds.iter().map(|label| {
@@ -128,7 +126,7 @@ impl CopyArchive {
                     "The point in time of the hold {label} expired before the hold reached this replica, and is not \
                      copied again.\n  Next: for a second copy of that point in time, copy to a new, empty replica.\n  \
                      If you no longer need the hold, run {}.\n",
-                    quote(command!("release {}", label).on_named_archive())
+                    command!("release {}", label).on_named_archive().quote(self.settings.typed())
                 )
             }));
         }
@@ -163,7 +161,7 @@ mod tests {
     #[test]
     fn a_missing_bucket_comes_with_the_command_that_creates_it() {
         let replica = BucketUrl::parse("s3://other-region/milvus").unwrap();
-        let next = explain_missing_bucket(&replica, "http://minio:9000").next_step();
+        let next = explain_missing_bucket(&replica, "http://minio:9000").next_step(eyrie_text::ArchiveFlags::NONE);
         assert!(next.contains("`aws s3 mb s3://other-region --endpoint-url http://minio:9000`"), "{next}");
     }
 }

@@ -23,7 +23,7 @@ Common tasks:
 Exit code: 0 compared, with or without differences, 1 failed, 2 the command line is wrong.")]
 pub(super) struct Diff {
     #[command(flatten)]
-    settings: Settings,
+    pub(super) settings: Settings,
     #[command(flatten)]
     moment: Moment,
     /// Point in time to compare with, or `live` for the running store [default: latest; live for --at latest]
@@ -76,7 +76,7 @@ impl Diff {
             eprintln!(
                 "warning: inserts and deletes that Milvus had not flushed are not compared; `{history}` shows \
                      them",
-                history = command!("history --kind rows")
+                history = command!("history --kind rows").on(self.settings.typed())
             );
         }
         if self.output == Output::Json {

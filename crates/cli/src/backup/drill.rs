@@ -12,6 +12,7 @@ use eyrie_object_storage::bucket::{Bucket, BucketUrl, SecretSource};
 use eyrie_restore::render::Operation;
 use eyrie_restore::whole::{Invocation, ObjectRoot, ObjectsTarget};
 use eyrie_source::milvus_bucket::MilvusBucket;
+use eyrie_text::Explain;
 use serde_json::json;
 
 use super::settings::{Moment, Settings, identities, open_archive, or_found, other_bucket};
@@ -47,7 +48,7 @@ Exit code: 0 the backup can be restored, 1 the test found a problem (see the out
 3 this release does not understand enough of this Milvus to verify the rows.")]
 pub(super) struct Drill {
     #[command(flatten)]
-    settings: Settings,
+    pub(super) settings: Settings,
     #[command(flatten)]
     moment: Moment,
     /// Custom check of the restored store; it must exit with 0
@@ -97,7 +98,7 @@ impl Drill {
         };
         let report = drilled.await.or_refuse(self.output)?;
         let recorded = if self.no_record { Ok(()) } else { drill::record(&archive, &report).await };
-        let not_recorded = recorded.err().map(|error| error.to_string());
+        let not_recorded = recorded.err().map(|error| error.explain(&archive.flags));
 
         let event = json!({"event": "drilled", "report": report, "not_recorded": not_recorded});
         let page = report.to_string();
@@ -138,7 +139,7 @@ impl Drill {
             objects_to: self.objects_to(&config)?,
             command: self.command.clone(),
             command_limit: Duration::from_secs(self.command_limit),
-            invocation: Invocation::new(&config, renderer(Operation::Drill)),
+            invocation: Invocation::new(&config, renderer(Operation::Drill, &self.settings)),
             ..DrillRequest::new(program, scratch)
         };
         Ok((archive, request))

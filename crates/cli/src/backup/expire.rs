@@ -18,7 +18,7 @@ use crate::progress::{self, Progress};
 #[derive(clap::Args)]
 pub(super) struct Expire {
     #[command(flatten)]
-    settings: Settings,
+    pub(super) settings: Settings,
     /// Show what would be deleted and why, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -51,13 +51,15 @@ impl Expire {
         progress.finish();
         let code = match outcome {
             Ok(outcome) => self.done(&outcome),
-            Err(error) if has_done_nothing(&error) => refused(&error),
-            Err(error) => failed(&error),
+            Err(error) if has_done_nothing(&error) => refused(error).print(self.settings.typed()),
+            Err(error) => failed(error).print(self.settings.typed()),
         };
 
         // after the deletions, so that expired files are not locked again
         if let Some(lock) = config.archive.object_lock {
-            self.extend_locks(&archive, lock).await.map_err(|failure| failure.max(code))?;
+            self.extend_locks(&archive, lock)
+                .await
+                .map_err(|failure| failure.print(self.settings.typed()).max(code))?;
         }
         Ok(code)
     }
@@ -119,7 +121,9 @@ impl Expire {
             );
         }
         for item in plan.items.iter().filter(|item| self.all || item.decision.goes()) {
-            page += &format!("  {}\n", line(item));
+            let command = if let Decision::Kept(why) = item.decision { why.command() } else { None };
+            let next = command.map(|command| format!("; run: {}", command.on(self.settings.typed())));
+            page += &format!("  {}{}\n", line(item), next.unwrap_or_default());
         }
         let goes = plan.items.iter().filter(|item| item.decision.goes()).count();
         let items = plural(plan.items.len() as u64, "item");

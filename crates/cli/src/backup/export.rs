@@ -27,7 +27,7 @@ Exit code: 0 all rows are exported, 1 the export is partial or failed (the same 
 2 nothing was written.")]
 pub(super) struct Export {
     #[command(flatten)]
-    settings: Settings,
+    pub(super) settings: Settings,
     #[command(flatten)]
     point: Moment<RestorePoint>,
     #[command(flatten)]
@@ -83,7 +83,7 @@ impl Export {
             to: target_bucket(&self.to, self.to_config.as_deref(), &config)?,
             name: self.name.clone(),
             partial: self.partial,
-            renderer: renderer(Operation::Export),
+            renderer: renderer(Operation::Export, &self.settings),
         };
         prepare_export(&config, &archive, request, reporter).await
     }

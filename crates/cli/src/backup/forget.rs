@@ -1,6 +1,5 @@
 //! `forget`: deletes a point in time or a timeline, whatever the retention policy says.
 
-use eyrie_agent::assessment::quote;
 use eyrie_archive::Result;
 use eyrie_archive::wording::plural;
 use eyrie_capture::maintenance::expire::Deleted;
@@ -23,7 +22,7 @@ Exit code: 0 forgotten, 1 failed or files are left, 2 nothing was done.")]
 #[command(group = clap::ArgGroup::new("what").args(["at", "timeline"]).multiple(true).required(true))]
 pub(super) struct Forget {
     #[command(flatten)]
-    settings: Settings,
+    pub(super) settings: Settings,
     /// Delete this revision, and all other revisions between the same two full snapshots
     #[arg(long, value_name = "REVISION")]
     at: Option<i64>,
@@ -72,7 +71,7 @@ impl Forget {
             return page + "Nothing was changed. This is a preview.\n";
         }
 
-        let expire = quote(command!("expire"));
+        let expire = command!("expire").quote(self.settings.typed());
         page += &match (deleted, unfinished) {
             (_, Some(why)) => format!("Not all files are deleted: {why}\n"),
             (Some(done), None) => format!("{} deleted.\n", plural(done.files, "file")),

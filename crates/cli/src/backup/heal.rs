@@ -16,7 +16,7 @@ use crate::progress::Progress;
 #[allow(clippy::struct_excessive_bools, reason = "they are flags")]
 pub(super) struct Heal {
     #[command(flatten)]
-    settings: Settings,
+    pub(super) settings: Settings,
     /// File with a private key, if the archive is encrypted; may be repeated
     #[arg(long, value_name = "FILE")]
     identity: Vec<PathBuf>,
@@ -144,7 +144,7 @@ impl Heal {
     fn command(&self) -> String {
         let files = self.identity.iter().map(|file| shell_word(file.as_os_str().as_encoded_bytes()));
         let keys: String = files.map(|file| format!(" --identity {file}")).collect();
-        format!("{}{keys}", command!("heal"))
+        format!("{}{keys}", command!("heal").on(self.settings.typed()))
     }
 
     fn print(&self, event: &str, value: &impl Serialize, lines: Vec<String>) {

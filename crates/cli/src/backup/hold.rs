@@ -1,6 +1,5 @@
 //! `hold` and `release`: keep a point in time under a label, whatever the retention policy says.
 
-use eyrie_agent::assessment::quote;
 use eyrie_archive::running_backup::is_backup_running;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_capture::maintenance::requests;
@@ -38,7 +37,7 @@ pub(super) struct Release {
     #[arg(value_name = "LABEL")]
     label: Label,
     #[command(flatten)]
-    settings: Settings,
+    pub(super) settings: Settings,
     #[command(flatten)]
     pub(super) output: Output,
 }
@@ -89,7 +88,7 @@ impl Release {
 
         let label = self.label;
         let Some(hold) = catalog.holds().find(|hold| hold.held.label == label) else {
-            let list = quote(command!("list"));
+            let list = command!("list").quote(self.settings.typed());
             return Err(
                 invalid(format!("no hold has the label {label}")).advise(format!("run {list} to see the holds"))
             );

@@ -2,12 +2,11 @@
 
 use std::path::PathBuf;
 
-use eyrie_agent::assessment::quote;
 use eyrie_archive::{Archive, Result, ring_name};
 use eyrie_capture::maintenance::keys::{self, KeyChange};
 use eyrie_catalog::keys::{KeyAccess, KeyPlan};
 use eyrie_object_storage::crypto::Recipients;
-use eyrie_text::command;
+use eyrie_text::{ArchiveFlags, command};
 use serde_json::{Value, json};
 
 use super::settings::{Settings, identities};
@@ -86,6 +85,14 @@ struct Overview {
 }
 
 impl Keys {
+    pub(super) fn settings_mut(&mut self) -> &mut Settings {
+        let (Command::List(common)
+        | Command::Add { common, .. }
+        | Command::Remove { common, .. }
+        | Command::Rotate { common, .. }) = &mut self.command;
+        &mut common.settings
+    }
+
     pub(super) async fn run(self) -> Exit {
         let (common, outcome) = match &self.command {
             Command::List(common) => (common, common.list().await),
@@ -116,7 +123,7 @@ impl Common {
         let plan = keys::change(&archive, &change).await?;
 
         let overview = Overview::read(&archive).await?;
-        let problems = find_problems(&change, &plan, &overview);
+        let problems = find_problems(&change, &plan, &overview, self.settings.typed());
         let mut event = overview.machine("keys_changed");
         event["set_recipients"] = json!(plan.recipients);
         event["problems"] = json!(problems);
@@ -148,7 +155,7 @@ impl Common {
             text += &format!(
                 "Keep the earlier private keys until {} succeeds with the new key: on the archive, and on each replica \
                  after its next copy.\n",
-                quote(command!("drill --identity FILE"))
+                command!("drill --identity FILE").quote(self.settings.typed())
             );
         }
         text
@@ -233,7 +240,7 @@ fn warnings(plan: &KeyPlan) -> String {
 }
 
 /// What the change has not achieved.
-fn find_problems(change: &KeyChange, plan: &KeyPlan, overview: &Overview) -> Vec<String> {
+fn find_problems(change: &KeyChange, plan: &KeyPlan, overview: &Overview, flags: &ArchiveFlags) -> Vec<String> {
     let mut problems = Vec::new();
     if let Some(exposure) = &plan.in_use {
         problems.push(format!(
@@ -258,7 +265,7 @@ fn find_problems(change: &KeyChange, plan: &KeyPlan, overview: &Overview) -> Vec
                 "{} cannot read the files encrypted for {}. Keep that private key, or share it with `{keys}`",
                 lacking.join(" and "),
                 list.join(" or "),
-                keys = command!("keys add").and(lacking.iter().copied()).and(["--identity", "FILE"])
+                keys = command!("keys add").and(lacking.iter().copied()).and(["--identity", "FILE"]).on(flags)
             ));
         }
     }

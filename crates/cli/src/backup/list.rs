@@ -13,7 +13,7 @@ use eyrie_catalog::{
     TimelineId,
 };
 use eyrie_milvus_formats::RootFinder;
-use eyrie_milvus_logical::scheduled::LogicalSection;
+use eyrie_milvus_formats::logical::LogicalSection;
 use eyrie_milvus_logical::store::{Listed, Store};
 use eyrie_text::{byte_size, command, plural};
 use serde_json::json;
@@ -32,7 +32,7 @@ const OUTAGES_SHOWN: usize = 3;
 #[derive(clap::Args)]
 pub(super) struct List {
     #[command(flatten)]
-    settings: Settings,
+    pub(super) settings: Settings,
     #[command(flatten)]
     output: Output,
 }
@@ -99,7 +99,7 @@ impl List {
 }
 
 async fn logical(section: &LogicalSection) -> eyrie_milvus_logical::Result<(String, Vec<Listed>)> {
-    let store = Store::open(&section.settings()?.0)?;
+    let store = Store::open(&eyrie_milvus_logical::scheduled::read_settings(section)?.0)?;
     Ok((store.bucket().to_string(), store.list().await?))
 }
 
@@ -203,7 +203,7 @@ fn text(archive: &Archive, reading: &Reading, installed: &BTreeMap<TimelineId, I
             if !installed.complete && !line.fulls.is_empty() {
                 page += &format!(
                     "  to see whether the keys contain another Milvus, run: {show}\n",
-                    show = command!("show")
+                    show = command!("show").on(&archive.flags)
                 );
             }
         }

@@ -7,7 +7,7 @@ use eyrie_capture::maintenance::locks::{find_lock, read_last_pass};
 use eyrie_catalog::assessment::LockFault;
 use eyrie_catalog::{Catalog, UnixMillis};
 use eyrie_object_storage::bucket::{LockEvidence, ObjectLock};
-use eyrie_text::command;
+use eyrie_text::{ArchiveFlags, command};
 use serde::Serialize;
 
 /// The setting, and what is known to be locked.
@@ -35,11 +35,11 @@ impl LockState {
         Ok(Some(Self { lock, locked_until_ms, is_locked, fault }))
     }
 
-    pub(super) fn text(&self) -> String {
+    pub(super) fn text(&self, flags: &ArchiveFlags) -> String {
         if let Some(fault) = &self.fault {
             return format!("\nWarning: {}.\n  Next: {}.\n", describe_lock_fault(fault), advise_on_lock(fault));
         }
-        let next = format!("Next: run the agent, or `{expire}` every day", expire = command!("expire"));
+        let next = format!("Next: run the agent, or `{expire}` every day", expire = command!("expire").on(flags));
         let state = match self.locked_until_ms {
             Some(until) if until > UnixMillis::now() => format!("No lock ends before {until}"),
             Some(until) => {

@@ -1,6 +1,5 @@
 //! `migrate`: moves an archive to the newest format.
 
-use eyrie_agent::assessment::quote;
 use eyrie_archive::Result;
 use eyrie_capture::maintenance::requests;
 use eyrie_catalog::limits::FORMAT;
@@ -21,7 +20,7 @@ The migration cannot be undone.
 Exit code: 0 the archive has the newest format, 1 failed (run the command again), 2 nothing was done.")]
 pub(super) struct Migrate {
     #[command(flatten)]
-    settings: Settings,
+    pub(super) settings: Settings,
     /// Show what would happen, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -71,7 +70,7 @@ impl Migrate {
              archive.\n\
              First upgrade Eyrie on every host that backs up or restores.\n{replicas}\
              Nothing was changed. To migrate now, run {}\n",
-            quote(command!("migrate"))
+            command!("migrate").quote(self.settings.typed())
         )
     }
 }

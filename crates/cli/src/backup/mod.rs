@@ -14,12 +14,14 @@
 //! 6. Add it to the black-box test `every_command`, and renew the reference.
 
 mod acknowledge;
+mod caller;
 mod check;
 mod collection;
 mod copy;
 mod cost;
 mod diff;
 mod drill;
+mod exit;
 mod expire;
 mod export;
 mod forget;
@@ -54,15 +56,13 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{CommandFactory, Parser, Subcommand};
-use eyrie_archive::leases::{Leasing, finish_releases};
-use eyrie_archive::typed_time::parse_start;
+use eyrie_archive::leases::finish_releases;
 use eyrie_archive::{Error, ErrorKind, Result, differs_from_pin};
 use eyrie_catalog::Reading;
-use eyrie_text::ArchiveFlags;
 
+use self::exit::{Exit, Stop, failed};
+pub(crate) use self::exit::{OrExit, refused};
 pub(crate) use self::help::list_main_commands;
-use crate::Exit;
-use crate::output::describe_error;
 pub(crate) use crate::progress::Output;
 
 /// Success.
@@ -74,26 +74,6 @@ const REFUSED: i32 = 2;
 /// Everything was copied, but this release does not understand enough of Milvus to verify the rows.
 const UNKNOWN: i32 = 3;
 
-/// Prints the error of a step that ends its command.
-pub(crate) trait OrExit<T> {
-    /// For a step before which nothing was done.
-    fn or_refuse(self, output: Output) -> Exit<T>;
-    fn or_fail(self, output: Output) -> Exit<T>;
-}
-
-impl<T, E: std::fmt::Display> OrExit<T> for Result<T, E> {
-    fn or_refuse(self, output: Output) -> Exit<T> {
-        self.map_err(|error| print_error(output, &error, REFUSED))
-    }
-
-    fn or_fail(self, output: Output) -> Exit<T> {
-        self.map_err(|error| print_error(output, &error, FAILED))
-    }
-}
-
-/// Back up Milvus, metadata and objects, to a bucket, and restore it
-///
-/// The source can be Eyrie or etcd; only `heal` can modify the source, and only on request.
 #[derive(Parser)]
 #[command(
     name = "eyrie backup",
@@ -208,8 +188,8 @@ pub(crate) fn describe_main_commands() -> Vec<clap::Command> {
 }
 
 /// Runs the command and returns the exit code. `program` has the words that the user has typed before `args`.
-pub(crate) fn run(program: &str, args: Vec<OsString>) -> Exit {
-    let arguments = parse(program, &args)?;
+pub(crate) fn run(program: &str, args: Vec<OsString>) -> crate::Exit {
+    let mut arguments = parse(program, &args)?;
     relay::run_beside_agent(&args)?;
     if matches!(
         arguments.command,
@@ -225,9 +205,9 @@ pub(crate) fn run(program: &str, args: Vec<OsString>) -> Exit {
         crate::memory::use_small_pages();
         crate::memory::release_early();
     }
-    arguments.command.choose_leasing().apply();
-    if arguments.command.copies_much() {
-        eyrie_object_storage::bucket::outlast_throttling();
+    let caller = arguments.command.describe_caller(&args);
+    if let Some(settings) = arguments.command.settings_mut() {
+        settings.caller = caller.clone();
     }
     let mut runtime = match arguments.command {
         // these serve many objects at once
@@ -238,14 +218,14 @@ pub(crate) fn run(program: &str, args: Vec<OsString>) -> Exit {
         // Reading many files at once starts dozens of threads. They would take turns with later reads, and each keep its buffers.
         runtime.thread_keep_alive(std::time::Duration::from_millis(10));
     }
-    let runtime = runtime.enable_all().build().map_err(|error| refused(&format!("cannot start: {error}")))?;
-    let code = runtime.block_on(arguments.command.run());
+    let runtime = runtime.enable_all().build().map_err(|error| refused(format!("cannot start: {error}")))?;
+    let code = runtime.block_on(arguments.command.run()).map_err(|stop| stop.print(&caller.flags));
     runtime.block_on(finish_releases());
     code
 }
 
-/// Parses the command line, and notes its flags for advice.
-fn parse(program: &str, args: &[OsString]) -> Exit<Arguments> {
+/// Parses the command line.
+fn parse(program: &str, args: &[OsString]) -> crate::Exit<Arguments> {
     let command = help::arrange(Arguments::command());
     let arguments: Arguments = crate::arguments::parse_as(command, program, args.to_vec())?;
     crate::output::set_verbose(arguments.verbose > 0);
@@ -255,26 +235,7 @@ fn parse(program: &str, args: &[OsString]) -> Exit<Arguments> {
     if arguments.verbose > u8::from(is_main) {
         crate::request_log::enable();
     }
-    // these have other flags, or run where the user does not type
-    if !matches!(arguments.command, Command::Init(_) | Command::Recover(_) | Command::RecoverWorker(_)) {
-        find_typed_flags(args).apply_to_commands();
-    }
     Ok(arguments)
-}
-
-/// The time of `--as-of` becomes absolute, so that a proposed command reads the same state whenever it is run.
-fn find_typed_flags(args: &[OsString]) -> ArchiveFlags {
-    let absolute = |time: &str| parse_start(time).map_or_else(|_| time.to_owned(), |at| at.to_string());
-    let mut words: Vec<String> = Vec::new();
-    for word in args.iter().map(|word| word.to_string_lossy()) {
-        let follows_flag = words.last().is_some_and(|last| last == "--as-of");
-        words.push(match word.strip_prefix("--as-of=") {
-            Some(time) => format!("--as-of={}", absolute(time)),
-            None if follows_flag => absolute(&word),
-            None => word.to_string(),
-        });
-    }
-    ArchiveFlags::from_words(&words)
 }
 
 impl Command {
@@ -312,47 +273,6 @@ impl Command {
             Self::Keys(keys) => keys.run().await,
             Self::Keygen(keygen) => keygen.run(),
         }
-    }
-
-    /// A dry run writes nothing, and a worker has the lease of its recovery.
-    fn choose_leasing(&self) -> Leasing {
-        match self {
-            Self::Export(export) if export.dry_run => Leasing::OnlyForExecutions,
-            Self::Heal(heal) if heal.dry_run => Leasing::OnlyForExecutions,
-            Self::Recover(recover) if recover.dry_run => Leasing::OnlyForExecutions,
-            Self::Restore(restore) if restore.dry_run => Leasing::OnlyForExecutions,
-            Self::Undo(undo) if undo.dry_run => Leasing::OnlyForExecutions,
-            Self::RecoverWorker(_) => Leasing::OnlyForExecutions,
-            Self::Check(_)
-            | Self::Diff(_)
-            | Self::Heal(_)
-            | Self::History(_)
-            | Self::Init(_)
-            | Self::List(_)
-            | Self::Open(_)
-            | Self::Recover(_)
-            | Self::Show(_)
-            | Self::Status(_) => Leasing::LateForViews,
-            _ => Leasing::Strict,
-        }
-    }
-
-    /// Whether the command waits for a store that throttles. `tail` starts again by itself, and all others report the store.
-    fn copies_much(&self) -> bool {
-        matches!(
-            self,
-            Self::Take(_)
-                | Self::Restore(_)
-                | Self::Recover(_)
-                | Self::RecoverWorker(_)
-                | Self::Heal(_)
-                | Self::Open(_)
-                | Self::Copy(_)
-                | Self::Export(_)
-                | Self::Drill(_)
-                | Self::Verify(_)
-                | Self::Rebuild(_)
-        )
     }
 }
 
@@ -415,24 +335,4 @@ fn conclude(output: Output, result: Result<i32>) -> Exit {
         ) => result.or_refuse(output),
         _ => result.or_fail(output),
     }
-}
-
-/// Prints an error as text or as an event, and returns the exit code.
-fn print_error(output: Output, error: &dyn std::fmt::Display, code: i32) -> i32 {
-    let event = if code == REFUSED { "refused" } else { "failed" };
-    match output {
-        Output::Json => crate::progress::json(&serde_json::json!({"event": event, "error": error.to_string()})),
-        Output::Text => eprintln!("Error: {}", describe_error(error)),
-    }
-    code
-}
-
-/// Prints why nothing was done.
-pub(crate) fn refused(why: &dyn std::fmt::Display) -> i32 {
-    print_error(Output::Text, why, REFUSED)
-}
-
-/// Prints why the command failed.
-fn failed(why: &dyn std::fmt::Display) -> i32 {
-    print_error(Output::Text, why, FAILED)
 }

@@ -2,13 +2,12 @@
 
 use std::path::PathBuf;
 
-use eyrie_agent::assessment::quote;
 use eyrie_archive::Result;
 use eyrie_archive::damage::is_damage;
 use eyrie_archive::point_objects::PointObjects;
 use eyrie_archive::wording::plural;
 use eyrie_catalog::{Completeness, Entry, HashKind, Sha256, Verdict};
-use eyrie_text::{byte_size, command};
+use eyrie_text::{Explain, byte_size, command};
 use serde_json::json;
 
 use super::settings::PointFlags;
@@ -69,7 +68,10 @@ impl Ls {
         objects.visit_with_sha256(entries, reads, print).await;
 
         if let Some(error) = first_failure {
-            eprintln!("warning: `sha256` is null for the objects that could not be read: {error}");
+            eprintln!(
+                "warning: `sha256` is null for the objects that could not be read: {}",
+                error.explain(self.point.settings.typed())
+            );
         }
 
         let verdict = &objects.verdict;
@@ -95,7 +97,7 @@ impl Get {
         let Some(entry) = objects.get(&self.object) else {
             let cause =
                 format!("the archive has no object {} at revision {revision} of timeline {timeline}", self.object);
-            let ls = quote(command!("ls --timeline {} --at {}", timeline, revision));
+            let ls = command!("ls --timeline {} --at {}", timeline, revision).quote(self.point.settings.typed());
             return Err(invalid(cause)
                 .advise(format!("run {ls} to list the objects, or choose another point in time with --at")));
         };

@@ -9,9 +9,10 @@ use eyrie_archive::RequestedPoint;
 use eyrie_archive::findings::{ArchivedShare, FollowUp, PartialRestore, PartitionSwap, Remedy};
 use eyrie_catalog::{MissingData, PointInTime, Revision, TimelineId, UnixMillis};
 use eyrie_restore::render::{Finding, Operation, Renderer};
-use eyrie_text::{ArchiveFlags, MAIN_COMMANDS, ProposedCommand, advice, command, command_name};
+use eyrie_text::{ArchiveFlags, Explain, MAIN_COMMANDS, ProposedCommand, advice, command, command_name};
 
-use super::{Arguments, find_typed_flags};
+use super::Arguments;
+use super::caller::find_typed_flags;
 
 const PROGRAM: &str = "eyrie backup ";
 const RECIPIENT: &str = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
@@ -58,7 +59,7 @@ fn each_command_in_the_source_is_accepted() {
                 let is_part = is_name || is_continued || WITHOUT_ARGUMENTS.contains(&words);
 
                 let command = ProposedCommand::new(fill(words).leak(), Vec::new());
-                parse(&command.on(&ArchiveFlags::default()), is_part, &file.display().to_string());
+                parse(&command.on(ArchiveFlags::NONE), is_part, &file.display().to_string());
                 if !is_name {
                     parse(&command.on(&configured), is_part, &file.display().to_string());
                 }
@@ -115,6 +116,16 @@ fn a_relative_time_of_the_archive_is_repeated_as_an_absolute_one() {
         assert!(line.starts_with("eyrie backup show --as-of ") && !line.contains("ago"), "{line}");
         parse(&line, false, "--as-of");
     }
+}
+
+#[test]
+fn an_error_has_the_flags_of_its_reader_and_is_stored_without_any() {
+    let error = eyrie_archive::Error::new(eyrie_archive::ErrorKind::Damaged, "cut");
+    for archive in ["near", "far"] {
+        let flags = find_typed_flags(&["list", "--archive", archive].map(OsString::from));
+        assert!(error.explain(&flags).ends_with(&format!("`eyrie backup verify --archive {archive}`.")));
+    }
+    assert!(error.to_string().ends_with("`eyrie backup verify`."), "{error}");
 }
 
 #[test]
@@ -209,7 +220,7 @@ fn point() -> RequestedPoint {
 fn find_producers(remedy: &Remedy) -> &'static [Typed] {
     use Remedy::*;
     match remedy {
-        Step(_) | Commands(_) | Verify | RepairIndex | RepairData | TakeSnapshot | ChooseListedPoint => {
+        Step(_) | Worded(_) | Verify | RepairIndex | RepairData | TakeSnapshot | ChooseListedPoint => {
             &[WHOLE, RECOVER, DRILL, OPEN, COLLECTION, EXPORT, UNDO]
         }
         RecordIndexDamage
@@ -244,7 +255,7 @@ fn list_remedies() -> Vec<Remedy> {
     let queue = "kafka://broker:9092".parse().unwrap();
     vec![
         Step("wait".into()),
-        Commands(advice!("run `{}`", command!("list"))),
+        Step(advice!("run `{}`", command!("list"))),
         Verify,
         RepairIndex,
         RepairData,

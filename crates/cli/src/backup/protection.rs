@@ -5,7 +5,7 @@ use eyrie_archive::Archive;
 use eyrie_archive::wording::duration;
 use eyrie_catalog::assessment::{Assessment, EvidenceDepth, Finding, Judge};
 use eyrie_catalog::{Catalog, Completeness, Installations, Protection, UnixMillis, Verdict};
-use eyrie_text::{command, command_name};
+use eyrie_text::{ArchiveFlags, command, command_name};
 use serde_json::{Value, json};
 
 /// Follows a list that has IDs in the place of names.
@@ -50,7 +50,7 @@ pub(super) fn machine(protection: &Protection, now: UnixMillis) -> Value {
 }
 
 /// The verdict as lines of text.
-pub(super) fn text(protection: &Protection, catalog: &Catalog, now: UnixMillis, advisor: Advisor) -> String {
+pub(super) fn text(protection: &Protection, catalog: &Catalog, now: UnixMillis, advisor: Advisor<'_>) -> String {
     let Some(newest) = &protection.newest else { return "The current timeline has no full snapshot yet.\n".into() };
     let mut page = format!("The newest revision, {}, {newest}.\n", newest.revision);
     if let Some(next) = advisor.advise_on_point(newest) {
@@ -61,7 +61,7 @@ pub(super) fn text(protection: &Protection, catalog: &Catalog, now: UnixMillis, 
         Some(restorable) => page += &format!("Revision {} {restorable}.\n", restorable.revision),
         None => page += "No revision of this timeline can be restored completely.\n",
     }
-    page + &details(protection, catalog, now)
+    page + &details(protection, catalog, now, advisor.flags)
 }
 
 /// Whether the catalog, and so [`text`], does not know of this finding's files.
@@ -78,7 +78,7 @@ pub(super) fn is_in_text(finding: &Finding) -> bool {
 pub(super) fn list_problems(
     assessment: &Assessment,
     judge: Judge,
-    advisor: Advisor,
+    advisor: Advisor<'_>,
     has: fn(&Finding) -> bool,
 ) -> String {
     let others = assessment.findings_for(judge).filter(|finding| !has(finding));
@@ -86,13 +86,13 @@ pub(super) fn list_problems(
 }
 
 /// Adds the answers and the findings to an object of JSON. Only a question that `judge` has examined can have a yes.
-pub(super) fn add_assessment(value: &mut Value, assessment: &Assessment, judge: Judge, advisor: Advisor) {
+pub(super) fn add_assessment(value: &mut Value, assessment: &Assessment, judge: Judge, advisor: Advisor<'_>) {
     value["answers"] = json!(assessment.answers.examined_by(judge));
     value["findings"] = json!(ShownFinding::list(assessment, advisor));
 }
 
 /// What a restore would lose, which keys it needs, and a large loss at the source.
-pub(super) fn details(protection: &Protection, catalog: &Catalog, now: UnixMillis) -> String {
+pub(super) fn details(protection: &Protection, catalog: &Catalog, now: UnixMillis, flags: &ArchiveFlags) -> String {
     let mut page = String::new();
     if let (Some(restorable), Some(metadata_ms)) = (&protection.restorable, protection.metadata_rpo_ms(now)) {
         let rows = match protection.rows_rpo_ms(now) {
@@ -118,8 +118,8 @@ pub(super) fn details(protection: &Protection, catalog: &Catalog, now: UnixMilli
     if let Some(loss) = &protection.loss {
         page += &format!(
             "Warning: {loss}.\n  Next: to get the lost data back, run `{}`\n  If the loss was intended, run `{}`.\n",
-            propose_recovery(loss),
-            command!("acknowledge")
+            propose_recovery(loss).on(flags),
+            command!("acknowledge").on(flags)
         );
     }
     page

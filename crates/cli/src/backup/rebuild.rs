@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 
-use eyrie_agent::assessment::quote;
 use eyrie_archive::Result;
 use eyrie_archive::progress::Reporter;
 use eyrie_archive::wording::plural;
@@ -25,7 +24,7 @@ If you have a replica, or a copy of catalog/ and checkpoint/, use that instead: 
 Exit code: 0 rebuilt, 1 failed (run the command again) or damaged files were left out, 2 nothing was done.")]
 pub(super) struct Rebuild {
     #[command(flatten)]
-    settings: Settings,
+    pub(super) settings: Settings,
     /// File with a private key, if the archive is encrypted; may be repeated
     #[arg(long, value_name = "FILE")]
     identity: Vec<PathBuf>,
@@ -96,7 +95,7 @@ impl Rebuild {
         page + &format!(
             "Retention deletes the files that the catalog does not list.\nNext: run {}, create the holds again, and \
              start the backup. The backup begins a new timeline.\n",
-            quote(command!("verify --read-data"))
+            command!("verify --read-data").quote(self.settings.typed())
         )
     }
 }

@@ -65,7 +65,7 @@ With --partial, the exit code is also 0 if data is missing. The report lists tha
 #[command(group = clap::ArgGroup::new("selection").conflicts_with_all(OF_FULL_RESTORE))]
 pub(super) struct Restore {
     #[command(flatten)]
-    settings: Settings,
+    pub(super) settings: Settings,
     #[command(flatten)]
     moment: Moment<RestorePoint>,
     #[command(flatten)]
@@ -235,7 +235,7 @@ impl Restore {
             replace: self.milvus.replace,
             partial: self.objects.partial,
             local_path: self.milvus.milvus_local_path.clone(),
-            renderer: renderer(Operation::Restore),
+            renderer: renderer(Operation::Restore, &self.settings),
         };
         collection::run(&config, &archive, request, self.dry_run, self.output).await
     }

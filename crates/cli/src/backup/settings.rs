@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use eyrie_agent::assessment::Advisor;
-use eyrie_archive::config::{Config, MilvusSection, check_endpoints};
+use eyrie_archive::config::{Caller, Config, MilvusSection, check_endpoints};
 use eyrie_archive::point_in_time::{is_relative, parse_at_or_label};
 use eyrie_archive::running_backup::is_backup_running;
 use eyrie_archive::typed_time::parse_start;
@@ -60,6 +60,8 @@ pub(super) struct Settings {
     /// Public key to encrypt the archive for; may be repeated
     #[arg(long, help_heading = "Archive and source", value_name = "age1...", hide_short_help = true)]
     recipient: Vec<String>,
+    #[arg(skip)]
+    pub(super) caller: Caller,
 }
 
 /// The point in time, and the private keys.
@@ -242,6 +244,11 @@ impl Settings {
         Ok(archive)
     }
 
+    /// The flags that a proposed command repeats.
+    pub(super) fn typed(&self) -> &ArchiveFlags {
+        &self.caller.flags
+    }
+
     /// The flags with which another command reads the same archive, without those for the source.
     pub(super) fn flags(&self, identities: &[PathBuf]) -> ArchiveFlags {
         self.archive_flags().chain(identities.iter().map(|path| ("--identity", path.display().to_string()))).collect()
@@ -256,8 +263,9 @@ impl Settings {
     }
 
     /// `catalog` tells whether a backup is running.
-    pub(super) fn advisor(&self, catalog: Option<&Catalog>) -> Advisor {
+    pub(super) fn advisor(&self, catalog: Option<&Catalog>) -> Advisor<'_> {
         Advisor {
+            flags: &self.caller.flags,
             has_source: self.config_file().is_some() || !self.etcd.is_empty(),
             is_backup_running: catalog.is_some_and(is_backup_running),
             is_replica: self.replica.is_some() || catalog.is_some_and(|catalog| catalog.replica().is_some()),
@@ -282,7 +290,7 @@ impl Settings {
         if self.archive.is_some() || self.as_of.is_some() {
             return Ok(Vec::new());
         }
-        let config = crate::config::read(path)?;
+        let config = crate::config::read(path)?.for_caller(&self.caller);
         let all = std::iter::once(config.archive).chain(config.replicas.into_iter().map(|replica| replica.archive));
         Ok(all.filter(|bucket| bucket != in_use).collect())
     }
@@ -326,7 +334,7 @@ impl Settings {
         if !self.recipient.is_empty() {
             config.recipients = self.recipient.clone();
         }
-        Ok(config)
+        Ok(config.for_caller(&self.caller))
     }
 
     /// The configuration, for commands that need the source.
@@ -353,7 +361,8 @@ impl Settings {
 /// A bucket that is not in the configuration, with its storage settings from a file.
 pub(super) fn other_bucket(address: &str, settings: Option<&Path>) -> Result<BucketConfig> {
     BucketUrl::parse(address)?;
-    crate::mirror::config(address, settings, None).map_err(invalid_from)
+    // only commands that copy much name such a bucket
+    Ok(crate::mirror::config(address, settings, None).map_err(invalid_from)?.patient(true))
 }
 
 /// A new bucket for Milvus: with its own settings if given, else with those of the old one if both are of the same type.

@@ -19,7 +19,7 @@ use crate::output::out;
 #[derive(clap::Args)]
 pub(super) struct Show {
     #[command(flatten)]
-    settings: Settings,
+    pub(super) settings: Settings,
     /// File with the private key, if the archive is encrypted
     #[arg(long, value_name = "FILE")]
     identity: Option<PathBuf>,
@@ -63,7 +63,7 @@ impl Show {
             Output::Text => {
                 let mut page = contents_text(&reading.catalog, line, &space, &verdict, &described, &installed);
                 point.notes.iter().for_each(|note| page += &format!("\n{note}\n"));
-                page.extend(locks.as_ref().map(LockState::text));
+                page.extend(locks.as_ref().map(|locks| locks.text(self.settings.typed())));
                 out(&(page + &cost.text()));
             }
         }

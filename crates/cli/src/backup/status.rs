@@ -16,7 +16,7 @@ use super::{Exit, OrExit, Output, protection};
 #[command(after_help = "Exit code: 0 all three answers are yes, 1 an answer is no, 2 an answer is not known.")]
 pub(super) struct Status {
     #[command(flatten)]
-    settings: Settings,
+    pub(super) settings: Settings,
     #[command(flatten)]
     ages: AgeFlags,
     #[command(flatten)]

@@ -2,7 +2,7 @@
 
 use std::future::Future;
 
-use eyrie_agent::assessment::{Advisor, Examination, describe as describe_finding, limits_without_age, quote};
+use eyrie_agent::assessment::{Advisor, Examination, describe as describe_finding, limits_without_age};
 use eyrie_archive::config::Config;
 use eyrie_archive::wording::plural;
 use eyrie_archive::{Archive, Error, ErrorKind};
@@ -15,7 +15,7 @@ use eyrie_capture::tail::run::RunSummary;
 use eyrie_capture::take::take_or_wait;
 use eyrie_catalog::assessment::{Assessment, Finding, Judge, assess};
 use eyrie_catalog::{Shard, Verdict};
-use eyrie_text::{byte_size, command};
+use eyrie_text::{ArchiveFlags, byte_size, command};
 
 use super::settings::Settings;
 use super::{DONE, Exit, FAILED, OrExit, Output, failed, protection, refused};
@@ -27,7 +27,7 @@ use crate::run::Signals;
 #[derive(clap::Args)]
 pub(super) struct Writing {
     #[command(flatten)]
-    settings: Settings,
+    pub(super) settings: Settings,
     /// Take over the archive from a writer that seems active; that writer then stops
     #[arg(long)]
     take_over: bool,
@@ -44,7 +44,7 @@ pub(super) struct Writing {
 #[derive(clap::Args)]
 pub(super) struct Take {
     #[command(flatten)]
-    writing: Writing,
+    pub(super) writing: Writing,
     /// Also archive all earlier inserts and deletes: flush the collections that have any, and wait for the checkpoints
     /// of the others, usually up to a minute
     #[arg(long)]
@@ -89,7 +89,7 @@ impl Writing {
     }
 
     async fn run(self, mut config: Config, mode: Mode) -> Exit {
-        let stop = stop().map_err(|error| refused(&format!("cannot install signal handlers: {error}")))?;
+        let stop = stop().map_err(|error| refused(format!("cannot install signal handlers: {error}")))?;
         config.allow_unencrypted |= self.allow_unencrypted;
         let kept = config.milvus.is_some();
         let limits = limits_without_age(&config);
@@ -127,8 +127,8 @@ impl Writing {
         progress.finish();
 
         let (done, flush) = done.map_err(|error| match error.kind {
-            ErrorKind::Config | ErrorKind::UnsupportedLayout => refused(&error),
-            _ => failed(&error),
+            ErrorKind::Config | ErrorKind::UnsupportedLayout => refused(error),
+            _ => failed(error),
         })?;
         let work =
             if has_waited { "all changes, through the running backup".into() } else { describe_work(&done, kept) };
@@ -146,7 +146,7 @@ impl Writing {
         if let Some(unusable) = assessment.findings.iter().find(|finding| protection::is_unrecorded_damage(finding)) {
             let error =
                 Error::new(ErrorKind::Damaged, format!("a snapshot was taken, but {}", describe_finding(unusable)));
-            return Err(failed(&error.advise(self.settings.advisor(None).advise(unusable))));
+            return Err(failed(error.advise(self.settings.advisor(None).advise(unusable))));
         }
         self.print_result(&done, flush.as_ref(), work, &archive, Some(&assessment)).await;
 
@@ -159,8 +159,8 @@ impl Writing {
     fn print_shard(&self, shard: Shard, done: eyrie_archive::Result<ShardSummary>) -> Exit {
         use ErrorKind::{Config, Request, UnsupportedLayout, WriterActive};
         let done = done.map_err(|error| match error.kind {
-            Config | Request | UnsupportedLayout | WriterActive => refused(&error),
-            _ => failed(&error),
+            Config | Request | UnsupportedLayout | WriterActive => refused(error),
+            _ => failed(error),
         })?;
         match self.output {
             Output::Json => {
@@ -169,7 +169,7 @@ impl Writing {
                 value["shard"] = shard.to_string().into();
                 progress::json(&value);
             }
-            Output::Text => eprintln!("{}", describe_shard(shard, &done)),
+            Output::Text => eprintln!("{}", describe_shard(shard, &done, self.settings.typed())),
         }
         Ok(if done.complete { DONE } else { FAILED })
     }
@@ -202,7 +202,10 @@ impl Writing {
                 }
                 if let Ok(reading) = archive.read_recent_catalog().await {
                     let verdict = protection::read(archive, &reading.catalog).await;
-                    eprint!("{}", protection::details(&verdict, &reading.catalog, UnixMillis::now()));
+                    eprint!(
+                        "{}",
+                        protection::details(&verdict, &reading.catalog, UnixMillis::now(), self.settings.typed())
+                    );
                 }
                 if let Some(assessment) =
                     assessment.filter(|_| done.verdict.as_ref().is_some_and(Verdict::is_restorable))
@@ -215,7 +218,7 @@ impl Writing {
     }
 }
 
-fn describe_shard(shard: Shard, done: &ShardSummary) -> String {
+fn describe_shard(shard: Shard, done: &ShardSummary, flags: &ArchiveFlags) -> String {
     let mut work = format!("{} copied ({})", plural(done.objects, "object"), byte_size(done.bytes));
     if done.copied_before > 0 {
         work += &format!(", {} by earlier runs", done.copied_before);
@@ -229,7 +232,7 @@ fn describe_shard(shard: Shard, done: &ShardSummary) -> String {
     format!(
         "Shard {shard} is complete: {work}. Nothing can be restored yet.\n  Next: when all shards are complete, run \
          {}.",
-        quote(command!("take"))
+        command!("take").quote(flags)
     )
 }
 
@@ -262,7 +265,7 @@ fn describe_work(done: &RunSummary, kept: bool) -> String {
 }
 
 /// The verdict on a run, with the words for its work.
-fn describe(done: &RunSummary, work: &str, advisor: Advisor) -> String {
+fn describe(done: &RunSummary, work: &str, advisor: Advisor<'_>) -> String {
     match &done.verdict {
         None => "Stopped before anything was archived.".into(),
         Some(verdict) if verdict.is_restorable() && done.row_log_problem.is_some() => {
@@ -276,7 +279,7 @@ fn describe(done: &RunSummary, work: &str, advisor: Advisor) -> String {
                 0 => String::new(),
                 _ => format!(
                     " Objects are missing for some earlier revisions; `{list}` shows these revisions.",
-                    list = command!("list")
+                    list = command!("list").on(advisor.flags)
                 ),
             };
             format!("The archive is complete up to revision {}: {work}.{earlier}", verdict.revision)

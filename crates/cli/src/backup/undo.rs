@@ -11,12 +11,12 @@ use eyrie_basics::UnixMillis;
 use eyrie_milvus_formats::undo::Fate;
 use eyrie_restore::collection::undo::{PreparedUndo, UndoPlan, UndoRequest, prepare};
 use eyrie_restore::render::Operation;
-use eyrie_text::{plural, printable};
+use eyrie_text::{Explain, plural, printable};
 use serde_json::json;
 
 use super::settings::Settings;
 use super::whole::renderer;
-use super::{DONE, Exit, FAILED, Output, REFUSED, invalid, print_error};
+use super::{DONE, Exit, FAILED, Output, REFUSED, Stop, invalid};
 use crate::output::{is_verbose, out};
 use crate::progress::{self, Progress};
 
@@ -40,7 +40,7 @@ A row that was written or deleted after the period stays as it is. The backup mu
 After an interruption, the same command continues.")]
 pub(super) struct Undo {
     #[command(flatten)]
-    settings: Settings,
+    pub(super) settings: Settings,
     /// The collection: NAME or DATABASE.NAME
     #[arg(long, value_name = "NAME")]
     collection: String,
@@ -105,7 +105,8 @@ impl Undo {
         if self.dry_run || !prepared.has_work() {
             self.output.print_text("Nothing was changed.\n");
             if let Err(error) = prepared.check_keys() {
-                self.output.print_text(&format!("Next: {}.\n", localize_times(&error.next_step())));
+                self.output
+                    .print_text(&format!("Next: {}.\n", localize_times(&error.next_step(self.settings.typed()))));
             }
             return Ok(DONE);
         }
@@ -141,7 +142,7 @@ impl Undo {
             removes_inserts: self.inserts || self.of_undo,
             is_reversal: self.of_undo,
             key_map: self.new_keys.clone(),
-            renderer: renderer(Operation::Undo),
+            renderer: renderer(Operation::Undo, &self.settings),
         };
         prepare(config, archive, request, &Progress::status(self.output).scoped()).await
     }
@@ -159,12 +160,10 @@ impl Undo {
         write_plan(plan, fates.map(|fate| (*fate, prepared.list_keys(*fate).collect::<Vec<_>>())), out);
     }
 
-    /// Prints an error in the time zone of the plan, and returns the exit code.
-    fn report_error(&self, error: &Error, code: i32) -> i32 {
-        match self.output {
-            Output::Json => print_error(self.output, error, code),
-            Output::Text => print_error(self.output, &localize_times(&error.to_string()), code),
-        }
+    /// Ends with an error in the time zone of the plan.
+    fn report_error(&self, error: &Error, code: i32) -> Stop {
+        let text = error.explain(self.settings.typed());
+        Stop::new(self.output, if self.output == Output::Json { text } else { localize_times(&text) }, code)
     }
 
     fn confirm(&self) -> Result<()> {

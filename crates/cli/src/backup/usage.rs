@@ -21,7 +21,7 @@ const LINES_SHOWN: usize = 20;
 #[derive(clap::Args)]
 pub(super) struct Usage {
     #[command(flatten)]
-    settings: Settings,
+    pub(super) settings: Settings,
     /// Show all collections and prefixes, not only the largest
     #[arg(long)]
     all: bool,

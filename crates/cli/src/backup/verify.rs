@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use eyrie_agent::assessment::{Advisor, assess_without_age, describe, quote};
+use eyrie_agent::assessment::{Advisor, assess_without_age, describe};
 use eyrie_archive::config::Config;
 use eyrie_archive::progress::Reporter;
 use eyrie_archive::wording::plural;
@@ -17,11 +17,11 @@ use eyrie_catalog::limits::SHARDS_MAX;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_source::milvus_bucket::MilvusBucket;
-use eyrie_text::{byte_size, command, command_name};
+use eyrie_text::{Explain, byte_size, command, command_name};
 use serde_json::json;
 
 use super::settings::{Settings, identities, open_archive, other_bucket};
-use super::{DONE, Exit, FAILED, OrExit, Output, REFUSED, failed, invalid, protection, refused};
+use super::{DONE, Exit, FAILED, OrExit, Output, REFUSED, Stop, failed, invalid, protection, refused};
 use crate::output::out;
 use crate::progress::{self, Progress};
 
@@ -31,7 +31,7 @@ const SHOWN: usize = 50;
 #[derive(clap::Args)]
 pub(super) struct Verify {
     #[command(flatten)]
-    settings: Settings,
+    pub(super) settings: Settings,
     /// Read and check all data
     #[arg(long, conflicts_with = "sample")]
     read_data: bool,
@@ -180,12 +180,12 @@ impl Verify {
         }
         let conclusion = if is_complete {
             let found = if report.is_damaged() { "found damage" } else { "found no damage in its files" };
-            let finish = quote(command!("verify --read-data --finish-shards {}", shard.count));
+            let finish = command!("verify --read-data --finish-shards {}", shard.count).quote(self.settings.typed());
             format!("Shard {shard} is complete, and {found}. Next: when all shards are complete, run {finish}.")
         } else if report.is_index_damaged() {
             format!(
                 "Shard {shard} is not complete. Next: run {}, then run all shards again.",
-                quote(command!("verify --repair"))
+                command!("verify --repair").quote(self.settings.typed())
             )
         } else {
             format!("Shard {shard} is not complete: some files could not be checked. Next: run this command again.")
@@ -201,7 +201,7 @@ impl Verify {
         let from = milvus.as_ref().map(|milvus| &milvus.bucket);
         repairs.has_first_record = job.repair_first_record().await?;
         let rebuilt = repair::index(&with_keys, from, &job.reporter).await;
-        repairs.error = rebuilt.err().map(|error| error.to_string());
+        repairs.error = rebuilt.err().map(|error| error.explain(&job.archive.flags));
 
         let mut report = job.verify().await?;
         if report.has_damaged_key_files {
@@ -234,7 +234,7 @@ impl Verify {
         };
         match repaired {
             Ok(repaired) => repairs.objects = Some(repaired),
-            Err(error) => repairs.error = Some(error.to_string()),
+            Err(error) => repairs.error = Some(error.explain(self.settings.typed())),
         }
         job.verify().await
     }
@@ -312,15 +312,15 @@ impl Job<'_> {
         if report.verdicts.is_empty() {
             return Err("no snapshot chain could be checked completely".into());
         }
-        requests::record(self.archive, report.records()).await.map_err(|error| error.to_string())
+        requests::record(self.archive, report.records()).await.map_err(|error| error.explain(&self.archive.flags))
     }
 }
 
-fn end_with(error: Error) -> i32 {
+fn end_with(error: Error) -> Stop {
     match error.kind {
         // these say nothing about the archive: an unreachable one is not necessarily damaged
-        ErrorKind::Storage(_) | ErrorKind::Config | ErrorKind::Request | ErrorKind::LocalFile => refused(&error),
-        _ => failed(&error),
+        ErrorKind::Storage(_) | ErrorKind::Config | ErrorKind::Request | ErrorKind::LocalFile => refused(error),
+        _ => failed(error),
     }
 }
 
@@ -425,7 +425,7 @@ fn find_next_step(
     assessment: &Assessment,
     repair: Option<&str>,
     has_copies: bool,
-    advisor: Advisor,
+    advisor: Advisor<'_>,
 ) -> String {
     let is_repairable = report.is_index_damaged()
         || !report.damaged_objects().is_empty()
@@ -433,14 +433,14 @@ fn find_next_step(
         || report.has_damaged_key_files
         || report.lacks_first_record
         || (has_copies && report.damaged_files > 0);
-    let list = quote(command!("list"));
+    let list = command!("list").quote(advisor.flags);
     if is_repairable && let Some(repair) = repair {
         repair.into()
     } else if report.has_lost_records {
         let command = if report.is_replica {
             concat!("`", command_name!("copy --accept-damage"), "` on the original archive").into()
         } else {
-            quote(command!("take --accept-damage").on_named_archive())
+            command!("take --accept-damage").on_named_archive().quote(advisor.flags)
         };
         format!(
             "a lost record cannot be repaired. Restore the record from a copy of the bucket, or continue without the \
@@ -460,7 +460,7 @@ fn describe_result(
     report: &Report,
     assessment: &Assessment,
     next: String,
-    advisor: Advisor,
+    advisor: Advisor<'_>,
 ) -> (String, Option<String>) {
     const INTACT: &str = "The files that were checked are intact";
     if report.is_damaged() {

@@ -11,10 +11,9 @@ use serde_json::json;
 
 use super::init::{FOR_INIT, KEY_FILE};
 use super::settings::Settings;
-use super::{UNKNOWN, DONE, Exit, OrExit, Output};
+use super::{DONE, Exit, OrExit, Output, UNKNOWN};
 use crate::output::{describe_error, is_verbose, out};
 use crate::progress::{self, Progress};
-
 
 /// Gets the plan before anything is written, and may refuse it.
 pub(super) type Confirm<'a> = &'a dyn Fn(&RestorePlan) -> Result<()>;
@@ -33,14 +32,14 @@ pub(super) fn invocation(
         archive: Some(config.archive.clone()),
         config_file: settings.config_file().cloned(),
         is_replica: settings.is_replica(),
-        ..Invocation::new(config, renderer(operation))
+        ..Invocation::new(config, renderer(operation, settings))
     }
 }
 
 /// The renderer for this process's command line, which is `… backup VERB FLAG…`.
-pub(super) fn renderer(operation: Operation) -> Renderer {
+pub(super) fn renderer(operation: Operation, settings: &Settings) -> Renderer {
     let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).filter(|word| word != FOR_INIT);
-    Renderer::new(operation, words.skip_while(|word| word != operation.verb()).skip(1))
+    Renderer::new(operation, words.skip_while(|word| word != operation.verb()).skip(1)).with_flags(settings.typed())
 }
 
 /// The plan as text.
@@ -122,7 +121,7 @@ async fn plan_and_run(
         Err(error) => {
             let next = "The restore is unfinished, and its incomplete data is marked as such. Run the same command \
                 again to continue.";
-            Err(format!("{}\n{next}", describe_error(&error))).or_fail(output)
+            Err(format!("{}\n{next}", describe_error(&error, &archive.flags))).or_fail(output)
         }
     }
 }

@@ -169,6 +169,13 @@ impl Default for BucketConfig {
 }
 
 impl BucketConfig {
+    /// With these settings, calls do or do not wait until the store has stopped throttling.
+    #[must_use]
+    pub fn patient(mut self, is_patient: bool) -> Self {
+        self.retry.is_patient = is_patient;
+        self
+    }
+
     /// Creates a configuration with default settings.
     pub fn new(url: BucketUrl) -> Self {
         Self {

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use eyrie_text::command_name;
+use eyrie_text::{ArchiveFlags, Explain, command_name};
 
 use crate::bucket::{Action, Bucket};
 
@@ -146,7 +146,6 @@ impl ErrorKind {
 ///
 /// Formats as what failed, what is safe, and on a second line the next step for the user.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{}", eyrie_text::error_message(&self.what(), self.kind.safe(), self.next_step()))]
 pub struct Error {
     pub kind: ErrorKind,
     /// The failed bucket operation, if there was one.
@@ -243,6 +242,26 @@ impl Error {
     /// Whether an operation on this bucket failed.
     pub fn is_of(&self, bucket: &Bucket) -> bool {
         self.operation.as_ref().is_some_and(|operation| operation.bucket == bucket.to_string())
+    }
+}
+
+impl Explain for Error {
+    fn explain(&self, _: &ArchiveFlags) -> String {
+        self.to_string()
+    }
+
+    fn list_causes(&self) -> Vec<String> {
+        self.original.iter().map(ToString::to_string).collect()
+    }
+}
+
+/// With `{:#}`, it is only what has failed.
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match f.alternate() {
+            true => f.write_str(&self.what()),
+            false => f.write_str(&eyrie_text::error_message(&self.what(), self.kind.safe(), self.next_step())),
+        }
     }
 }
 

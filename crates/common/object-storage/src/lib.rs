@@ -28,6 +28,7 @@ mod error;
 pub mod ids;
 mod key;
 pub mod limits;
+pub mod lock;
 pub mod mirror;
 mod object_store;
 pub mod owner;

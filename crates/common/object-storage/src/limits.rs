@@ -140,3 +140,9 @@ pub const MIRROR_PROGRESS_EVERY: Duration = Duration::from_millis(200);
 pub const WATCH_REST_FACTOR: u32 = 2;
 /// Longest pause of a continuous mirror after failed rounds.
 pub const WATCH_PAUSE_MAX: Duration = Duration::from_secs(300);
+/// Heartbeat interval of a lock; after three missed heartbeats it is stale.
+pub(crate) const LOCK_HEARTBEAT_EVERY: Duration = Duration::from_secs(20);
+/// Maximum number of successive stale locks under one name.
+pub(crate) const STALE_LOCKS_MAX: usize = 1000;
+/// Maximum size of a lock, which has a name and two times.
+pub(crate) const LOCK_LEN_MAX: u64 = 1 << 20;

@@ -3,15 +3,31 @@
 use std::fmt;
 use std::sync::Arc;
 
+use eyrie_text::ArchiveFlags;
+
 /// Passes events to a callback. Clones share it.
 ///
 /// The callback is called from several tasks, possibly concurrently, and must not block.
-pub struct Reporter<E = Event>(Arc<dyn Fn(E) + Send + Sync>);
+pub struct Reporter<E = Event> {
+    callback: Arc<dyn Fn(E) + Send + Sync>,
+    flags: Arc<ArchiveFlags>,
+}
 
 impl<E: 'static> Reporter<E> {
     /// Creates a reporter that calls `callback` for each event.
     pub fn new(callback: impl Fn(E) + Send + Sync + 'static) -> Self {
-        Self(Arc::new(callback))
+        Self { callback: Arc::new(callback), flags: Arc::default() }
+    }
+
+    /// For a user who has named an archive with these flags.
+    #[must_use]
+    pub fn with_flags(self, flags: &ArchiveFlags) -> Self {
+        Self { flags: Arc::new(flags.clone()), ..self }
+    }
+
+    /// The flags for the commands that its messages propose.
+    pub fn flags(&self) -> &ArchiveFlags {
+        &self.flags
     }
 
     /// Creates a reporter that discards all events.
@@ -21,13 +37,13 @@ impl<E: 'static> Reporter<E> {
 
     /// Reports an event.
     pub fn report(&self, event: impl Into<E>) {
-        (self.0)(event.into());
+        (self.callback)(event.into());
     }
 }
 
 impl<E> Clone for Reporter<E> {
     fn clone(&self) -> Self {
-        Self(self.0.clone())
+        Self { callback: self.callback.clone(), flags: self.flags.clone() }
     }
 }
 

@@ -99,7 +99,7 @@ impl BucketUrl {
             return Err(wrong("the bucket name is missing or not valid"));
         }
         if let Some(why) = (!prefix.is_empty()).then(|| why_unsupported(&prefix)).flatten() {
-            return Err(wrong(&why.replace("the name", "the prefix")));
+            return Err(wrong(&format!("the prefix is not valid: {why}")));
         }
         match scheme {
             "s3" => Ok(Self::S3 { bucket, prefix }),

@@ -1,12 +1,10 @@
 //! Commands of `eyrie backup` that messages propose, so that they work as they are printed.
 //!
-//! A message never spells such a command: it formats a [`command!`](crate::command!). The program names the user's archive
-//! once, with [`ArchiveFlags::apply_to_commands`], and each command on that archive then repeats these flags. A test gives
-//! the first argument of every `command!` in the source to the real parser.
+//! A message never spells such a command: it has a [`command!`](crate::command!), which stays a value until it is shown. Only
+//! then does it get the [`ArchiveFlags`] with which the user has named the archive. A test gives the first argument of every
+//! `command!` in the source to the real parser.
 
 use std::borrow::Cow;
-use std::fmt;
-use std::sync::OnceLock;
 
 use serde::{Deserialize, Serialize};
 
@@ -27,8 +25,6 @@ const SHARED_FLAGS: [&str; 9] = [
 
 /// The commands that are typed without the word `backup`.
 pub const MAIN_COMMANDS: [&str; 6] = ["init", "status", "history", "undo", "restore", "recover"];
-
-static TYPED: OnceLock<ArchiveFlags> = OnceLock::new();
 
 /// A [`ProposedCommand`] from the words after `eyrie backup`. Each word `{}` is replaced by the next value.
 #[macro_export]
@@ -67,15 +63,15 @@ macro_rules! advice {
     };
 }
 
-/// A sentence whose commands stay values until it is formatted. Responses to requests store it, so its JSON is frozen.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+/// A sentence whose commands stay values until it is shown. Responses to requests store it, so its JSON is frozen.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Advice {
     sentence: Cow<'static, str>,
     parts: Vec<AdvicePart>,
 }
 
 /// A value in [`Advice`].
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AdvicePart {
     /// Words, or a name.
@@ -84,10 +80,7 @@ pub enum AdvicePart {
     Command(ProposedCommand),
 }
 
-/// A command of `eyrie backup`. Formats for a shell, with the flags that name the user's archive.
-///
-/// These flags belong to one process and may contain a secret, so text for an archive must first go through
-/// [`remove_typed_flags`].
+/// A command of `eyrie backup`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProposedCommand {
     words: Vec<String>,
@@ -95,8 +88,9 @@ pub struct ProposedCommand {
     is_on_named_archive: bool,
 }
 
-/// The flags with which the user has named the archive and the source.
-#[derive(Debug, Clone, Default)]
+/// The flags with which the user has named the archive and the source. They may contain a secret, so text for an archive
+/// is worded with [`ArchiveFlags::NONE`].
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ArchiveFlags {
     /// The verb of the user's command.
     verb: String,
@@ -108,50 +102,43 @@ pub fn name_program(verb: &str) -> &'static str {
     if MAIN_COMMANDS.contains(&verb) { "eyrie" } else { "eyrie backup" }
 }
 
-/// The text without the flags that this process has added to its commands, so that it can be stored.
-pub fn remove_typed_flags(text: &str) -> String {
-    TYPED.get().map_or_else(|| text.to_owned(), |typed| typed.remove_from(text))
-}
-
-/// Gives the commands that stored text can propose the flags of this process.
-pub fn add_typed_flags(stored: &str) -> String {
-    let known = [
-        crate::command!("verify"),
-        crate::command!("verify --repair"),
-        crate::command!("verify --read-data --repair"),
-        crate::command!("verify --sample 5%"),
-        crate::command!("keys list"),
-        crate::command!("list"),
-        crate::command!("drill"),
-        crate::command!("rebuild"),
-        crate::command!("take"),
-        crate::command!("take --accept-damage"),
-    ];
-    known.iter().fold(stored.to_owned(), |text, command| {
-        let bare = command.on(&ArchiveFlags::default());
-        match text.strip_suffix(&bare) {
-            Some(start) => format!("{start}{command}"),
-            None => text.replace(&format!("`{bare}`"), &format!("`{command}`")),
-        }
-    })
-}
-
 impl Advice {
     /// The function behind [`advice!`](crate::advice!).
     #[doc(hidden)]
     pub fn new(sentence: &'static str, parts: Vec<AdvicePart>) -> Self {
         Self { sentence: sentence.into(), parts }
     }
+
+    /// The sentence, with commands on the archive that these flags name.
+    pub fn on(&self, archive: &ArchiveFlags) -> String {
+        let mut parts = self.parts.iter();
+        let fill = |words: &str| match parts.next() {
+            Some(AdvicePart::Text(text)) => format!("{words}{text}"),
+            Some(AdvicePart::Command(command)) => format!("{words}{}", command.on(archive)),
+            None => words.to_owned(),
+        };
+        self.sentence.split("{}").map(fill).collect()
+    }
+
+    /// Appends more words or commands.
+    #[must_use]
+    pub fn and(mut self, more: impl Into<Self>) -> Self {
+        let more = more.into();
+        self.sentence.to_mut().push_str(&more.sentence);
+        self.parts.extend(more.parts);
+        self
+    }
 }
 
-impl fmt::Display for Advice {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut parts = self.parts.iter();
-        self.sentence.split("{}").try_for_each(|words| match parts.next() {
-            Some(AdvicePart::Text(text)) => write!(f, "{words}{text}"),
-            Some(AdvicePart::Command(command)) => write!(f, "{words}{command}"),
-            None => f.write_str(words),
-        })
+impl From<String> for Advice {
+    fn from(text: String) -> Self {
+        Self::new("{}", vec![text.into()])
+    }
+}
+
+impl From<&str> for Advice {
+    fn from(text: &str) -> Self {
+        text.to_owned().into()
     }
 }
 
@@ -195,6 +182,11 @@ impl ProposedCommand {
         format!("{program}{}", words.into_iter().map(quote).collect::<String>())
     }
 
+    /// Like `on`, in backticks for a sentence.
+    pub fn quote(&self, archive: &ArchiveFlags) -> String {
+        format!("`{}`", self.on(archive))
+    }
+
     /// Appends words whose number is not fixed.
     #[must_use]
     pub fn and<'a>(mut self, words: impl IntoIterator<Item = &'a str>) -> Self {
@@ -228,12 +220,6 @@ impl ProposedCommand {
     }
 }
 
-impl fmt::Display for ProposedCommand {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.on(TYPED.get().unwrap_or(&ArchiveFlags::default())))
-    }
-}
-
 /// Flags that the program has chosen, for [`ProposedCommand::on`].
 impl FromIterator<(&'static str, String)> for ArchiveFlags {
     fn from_iter<I: IntoIterator<Item = (&'static str, String)>>(flags: I) -> Self {
@@ -242,6 +228,9 @@ impl FromIterator<(&'static str, String)> for ArchiveFlags {
 }
 
 impl ArchiveFlags {
+    /// For text that is stored, or that no typed command has caused.
+    pub const NONE: &Self = &Self { verb: String::new(), flags: Vec::new() };
+
     /// Picks the flags from the words after `eyrie backup`, which the parser has accepted.
     pub fn from_words(words: &[String]) -> Self {
         let mut flags = Vec::new();
@@ -253,18 +242,6 @@ impl ArchiveFlags {
             }
         }
         Self { verb: words.first().cloned().unwrap_or_default(), flags }
-    }
-
-    /// From now on, the commands that this process formats have these flags. Only the first call counts.
-    pub fn apply_to_commands(self) {
-        let _ = TYPED.set(self);
-    }
-
-    fn remove_from(&self, text: &str) -> String {
-        let added: String =
-            self.flags.iter().map(|(name, value)| format!(" {name} {}", shell_word(value.as_str()))).collect();
-        // An error's message has hidden the secrets in them.
-        text.replace(&added, "").replace(&crate::safe_text(&added), "")
     }
 
     /// Whether the archive is another than that of the configuration, and so probably a replica.
@@ -291,12 +268,11 @@ mod tests {
     }
 
     #[test]
-    fn stored_text_has_no_flags() {
-        let archive = typed(&["drill", "--archive", "s3://key:hunter2@bucket/archive"]);
-        let text = format!("run `{}`", command!("verify").on(&archive));
-        for text in [crate::safe_text(&text), text] {
-            assert_eq!(archive.remove_from(&text), "run `eyrie backup verify`");
-        }
+    fn advice_gets_the_flags_of_its_reader_and_leaves_text_alone() {
+        let advice = Advice::from("a name with {} and `eyrie backup list`").and(advice!(": run {}", command!("list")));
+        let stored = yaml_serde::to_string(&advice).unwrap();
+        let shown = yaml_serde::from_str::<Advice>(&stored).unwrap().on(&typed(&["drill", "--archive", "a"]));
+        assert_eq!(shown, "a name with {} and `eyrie backup list`: run eyrie backup list --archive a");
     }
 
     #[test]

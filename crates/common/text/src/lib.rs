@@ -12,16 +12,16 @@
 //!
 //! | for | use |
 //! |---|---|
-//! | the form of an error: what failed, what is safe, the next step | `error_message`, `error_line` |
+//! | the form of an error: what failed, what is safe, the next step | `error_type!`; `error_message`, `error_line` |
 //! | names from users, in text and in commands | `printable`, `shell_word` |
 //! | hiding secrets and control characters in every output | `safe_text`, `safe_json` |
 //! | a proposed command, with the user's `--config` or `--archive` | `command!`; `advice!` for a sentence, `command_name!` for a name alone |
-//! | such text in the archive | `remove_typed_flags` on the way in, `add_typed_flags` on the way out |
 
 pub mod build;
 mod command;
 mod decode;
 mod error;
+mod failure;
 mod flaws;
 mod format;
 mod output;
@@ -32,10 +32,9 @@ mod secret;
 mod value;
 pub mod yaml;
 
-pub use command::{
-    Advice, AdvicePart, ArchiveFlags, MAIN_COMMANDS, ProposedCommand, add_typed_flags, name_program, remove_typed_flags,
-};
+pub use command::{Advice, AdvicePart, ArchiveFlags, MAIN_COMMANDS, ProposedCommand, name_program};
 pub use error::{Flaw, ReadError};
+pub use failure::{Advised, Explain, Remedial};
 pub use format::{
     ROW_RANGES_NOTE, byte_size, count_range, describe_lost_writes, error_line, error_message, os_error, plural,
     plural_range, printable, shell_word,

@@ -80,6 +80,16 @@ pub enum HandshakeError {
     Failed(#[source] std::io::Error),
 }
 
+impl HandshakeError {
+    /// The cause without Go's wording.
+    pub fn plain_cause(&self) -> String {
+        match self {
+            Self::InvalidName(_) => self.to_string(),
+            Self::Failed(error) => format!("the TLS handshake failed: {}", handshake_text(error)),
+        }
+    }
+}
+
 impl Tls {
     /// Reads the files. Without a CA file, the system's CA certificates are trusted.
     ///

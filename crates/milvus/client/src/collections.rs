@@ -93,7 +93,7 @@ impl Milvus {
     /// The indexes of a collection; an empty list if there are none.
     pub async fn indexes(&self, name: &CollectionName) -> Result<Vec<pb::IndexDescription>> {
         match self.describe_index(request!(name, DescribeIndexRequest {})).await {
-            Err(failure) if failure.reason == Some(Reason::NoIndex) => Ok(Vec::new()),
+            Err(failure) if failure.details.reason == Some(Reason::NoIndex) => Ok(Vec::new()),
             described => Ok(described?.index_descriptions),
         }
     }

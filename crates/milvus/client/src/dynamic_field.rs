@@ -1,7 +1,7 @@
 //! Asks Milvus for the ID of a collection's dynamic field. Only its management API shows that field.
 
 use eyrie_milvus_formats::logical::CollectionName;
-use eyrie_text::command;
+use eyrie_text::{advice, command};
 use serde_json::Value;
 
 use crate::management;
@@ -15,7 +15,7 @@ pub async fn read_id(milvus: &MilvusSettings, name: &CollectionName, collection_
     // `eyrie.yaml` has no address for that API.
     if milvus.management.is_empty() {
         let what = format!("fields of {name} were dropped, so Milvus does not report the ID of its dynamic field");
-        let next = format!("restore into a new collection: `{}`", command!("restore --collection NAME --as NEW_NAME"));
+        let next = advice!("restore into a new collection: `{}`", command!("restore --collection NAME --as NEW_NAME"));
         return Err(Error::new(ErrorKind::Unsupported, what).advise(next));
     }
 
@@ -29,7 +29,8 @@ pub async fn read_id(milvus: &MilvusSettings, name: &CollectionName, collection_
         let what = format!(
             "fields of {name} were dropped, so only Milvus's management API reports which binlogs contain the dynamic \
              field. The request to {} failed: {}",
-            milvus.management, error.what
+            milvus.management,
+            error.what()
         );
         let next =
             format!("set backup.gcPause.address (v2: milvus.management.endpoint) to http://{}:9091", milvus.address);

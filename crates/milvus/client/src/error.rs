@@ -1,10 +1,7 @@
 //! The error type of this crate.
 
-use std::borrow::Cow;
-use std::fmt;
-use std::sync::Arc;
-
 use eyrie_object_storage as storage;
+use eyrie_text::Advice;
 
 use crate::reason::Reason;
 
@@ -73,6 +70,10 @@ impl ErrorKind {
         if self == Self::Config { "Nothing was changed" } else { "" }
     }
 
+    fn advice(self) -> Option<Advice> {
+        Some(self.next_step().into())
+    }
+
     /// Advice for the user.
     pub fn next_step(self) -> &'static str {
         match self {
@@ -94,99 +95,39 @@ impl ErrorKind {
     }
 }
 
-/// A failed operation: its kind, what failed and why, and advice.
-///
-/// Formats as what failed, what is safe, and on a second line the next step for the user.
-#[derive(Debug, Clone)]
-pub struct Error {
-    pub kind: ErrorKind,
-    /// What failed and why.
-    pub what: String,
-    /// Overrides the advice of `kind`.
-    next: Option<Cow<'static, str>>,
-    /// What Milvus has said beyond the kind.
+/// What an error says beyond its kind.
+#[derive(Debug, Clone, Default)]
+pub struct Details {
+    /// What Milvus has said.
     pub reason: Option<Reason>,
     /// Whether the advice replaces the target of a restore, so that no further advice has to.
     pub advises_new_target: bool,
-    source: Option<Arc<dyn std::error::Error + Send + Sync>>,
 }
 
-impl Error {
-    /// Creates an error with the advice of its kind. The description has no final full stop.
-    pub fn new(kind: ErrorKind, what: impl Into<String>) -> Self {
-        Self { kind, what: what.into(), next: None, reason: None, advises_new_target: false, source: None }
-    }
+eyrie_text::error_type!(ErrorKind, Advice, Details);
 
+impl Error {
     /// An invalid request, which `cause` describes.
     pub fn invalid(cause: impl std::error::Error + Send + Sync + 'static) -> Self {
         Self::new(ErrorKind::Request, cause.to_string()).caused_by(cause)
     }
 
-    /// Keeps the error that has caused this one. The description stays.
-    #[must_use]
-    pub fn caused_by(self, source: impl std::error::Error + Send + Sync + 'static) -> Self {
-        Self { source: Some(Arc::new(source)), ..self }
-    }
-
-    /// Replaces the advice of the kind by a specific next step, an imperative sentence without a final full stop.
-    #[must_use]
-    pub fn advise(self, next: impl Into<Cow<'static, str>>) -> Self {
-        Self { next: Some(next.into()), ..self }
-    }
-
     /// Changes the kind, and keeps the message.
     #[must_use]
     pub fn with_kind(self, kind: ErrorKind) -> Self {
-        let what = match self.kind.safe() {
-            "" => self.what,
-            safe => format!("{}. {safe}", self.what),
-        };
-        Self { kind, what, next: Some(self.next.unwrap_or(Cow::Borrowed(self.kind.next_step()))), ..self }
-    }
-
-    /// Prepends context to the description.
-    #[must_use]
-    pub fn context(mut self, context: impl fmt::Display) -> Self {
-        self.what = format!("{context}: {}", self.what);
-        self
-    }
-
-    /// Advice for the user.
-    pub fn next_step(&self) -> &str {
-        self.next.as_deref().unwrap_or_else(|| self.kind.next_step())
+        Self { kind, remedy: self.advice().map(Into::into), safe: Some(self.what_is_safe().into()), ..self }
     }
 
     /// Whether Milvus has rejected a call because it denies all writes.
     pub fn denies_writes(&self) -> bool {
-        self.reason == Some(Reason::WritesDenied)
+        self.details.reason == Some(Reason::WritesDenied)
     }
 
     /// The description on a single line.
     pub fn line(&self) -> String {
-        self.what.replace('\n', " ")
+        self.what().replace('\n', " ")
     }
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&eyrie_text::error_message(&self.what, self.kind.safe(), self.next_step()))
-    }
-}
-
-impl std::error::Error for Error {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        Some(self.source.as_deref()?)
-    }
-}
-
-/// Sources cannot be compared, but the description has their text.
-impl PartialEq for Error {
-    fn eq(&self, other: &Self) -> bool {
-        (self.kind, &self.what, &self.next) == (other.kind, &other.what, &other.next)
-    }
-}
-
-impl Eq for Error {}
 
 impl From<storage::Error> for Error {
     fn from(error: storage::Error) -> Self {
@@ -199,20 +140,13 @@ impl From<storage::Error> for Error {
             }
             _ => ErrorKind::Store,
         };
-        let what = match error.kind.safe() {
-            "" => error.what(),
-            safe => format!("{}. {safe}", error.what()),
-        };
         let next = match error.kind {
             storage::ErrorKind::NoMatchingKey => {
                 "pass --identity with the private key of one of the backup's recipients"
             }
             _ => error.next_step(),
         };
-
-        // backup.yaml has another name for this setting of a bucket.
-        let rename = |text: &str| text.replace("`ca-file`", "`eyrie.storage.caCertPath`");
-        Self::new(kind, rename(&what)).advise(rename(next)).caused_by(error)
+        Self::new(kind, error.what()).safe(error.kind.safe()).advise(next).caused_by(error)
     }
 }
 

@@ -26,7 +26,7 @@ pub async fn give(milvus: &Milvus, collection: &CollectionName, grants: &BTreeSe
         match operate(milvus, collection, grant, GRANT).await {
             Err(failure) if failure.kind.is_rejection() => {
                 if !list_roles(milvus).await.is_ok_and(|roles| !roles.contains(&grant.role)) {
-                    left.push(format!("grant {grant}: {}", failure.what));
+                    left.push(format!("grant {grant}: {}", failure.what()));
                 }
             }
             given => given?,

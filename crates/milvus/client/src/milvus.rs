@@ -224,12 +224,12 @@ impl Milvus {
                     let passing = std::error::Error::source(&status).is_some()
                         || matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Aborted);
                     let mut failure = self.broken(name, &status);
-                    failure.reason = Reason::parse(name, status.message());
+                    failure.details.reason = Reason::parse(name, status.message());
                     (failure, limited, passing)
                 }
             };
             if limited && repeat == Repeat::Never {
-                return Err(Error::new(ErrorKind::RateLimited, failure.what));
+                return Err(Error::new(ErrorKind::RateLimited, failure.what()));
             }
             let again = limited && began.elapsed() < MILVUS_RATE_TIMEOUT
                 || passing && repeat == Repeat::Read && attempt < MILVUS_READ_ATTEMPTS;
@@ -254,7 +254,7 @@ impl Milvus {
         };
         let what = format!("Milvus rejected {call}: {} (code {}/{})", status.reason, status.error_code, status.code);
         let mut error = Error::new(kind, what).advise(next);
-        error.reason = match (status.error_code, status.code) {
+        error.details.reason = match (status.error_code, status.code) {
             NO_INDEX if call == "describe_index" => Some(Reason::NoIndex),
             (48, _) | (_, 9) => Some(Reason::WritesDenied),
             codes => {

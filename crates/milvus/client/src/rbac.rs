@@ -156,7 +156,7 @@ async fn restore_grants(milvus: &Milvus, grants: Vec<Grant>) -> Result<()> {
             milvus.as_grantor().operate_privilege(request).await.map(drop)
         };
         match result {
-            Err(failure) if failure.kind == ErrorKind::Refused => refusals.push(format!("{name}: {}", failure.what)),
+            Err(failure) if failure.kind == ErrorKind::Refused => refusals.push(format!("{name}: {}", failure.what())),
             result => result?,
         }
     }

@@ -45,7 +45,7 @@ impl Rest {
             )
             .advise(next)
         };
-        let client = self.client.as_ref().map_err(|error| away(error.what.clone()))?;
+        let client = self.client.as_ref().map_err(|error| away(error.what().clone()))?;
         let mut request = client.post(format!("{}{path}", self.address)).timeout(limit);
         request = request.header("Request-Timeout", REQUEST_TIMEOUT_SECS).header("Content-Type", "application/json");
         if let Some((user, password)) = &self.login {
@@ -69,7 +69,7 @@ impl Rest {
                 let why = value["message"].as_str().unwrap_or("no reason given");
                 let what = format!("Milvus rejected the request: {why} (code {})", code.unwrap_or_default());
                 let mut error = Error::new(ErrorKind::Refused, what);
-                error.reason = Reason::parse(path, why);
+                error.details.reason = Reason::parse(path, why);
                 Err(error)
             }
         }

@@ -53,8 +53,8 @@ impl Searched {
 /// Any other failure.
 pub fn unless_invalid<T>(check: &str, outcome: Result<T>, not_done: &mut Vec<String>) -> Result<Option<T>> {
     match outcome {
-        Err(failure) if failure.reason == Some(Reason::InvalidRequest) => {
-            not_done.push(format!("{check} was not done: {}", failure.what));
+        Err(failure) if failure.details.reason == Some(Reason::InvalidRequest) => {
+            not_done.push(format!("{check} was not done: {}", failure.what()));
             Ok(None)
         }
         outcome => outcome.map(Some),
@@ -183,7 +183,7 @@ pub async fn search_vectors(
         let Some(request) = search_request(name, field, &index) else { continue };
         let answer = match milvus.search(pb::SearchRequest { dsl: filter.clone(), ..request }).await {
             // A collection may be loaded without some of its fields.
-            Err(failure) if failure.reason == Some(Reason::FieldNotLoaded(field.name.clone())) => continue,
+            Err(failure) if failure.details.reason == Some(Reason::FieldNotLoaded(field.name.clone())) => continue,
             answer => unless_invalid(&format!("the search in {}", field.name), answer, not_done)?,
         };
         let Some(answer) = answer else { continue };

@@ -25,7 +25,7 @@ pub mod server;
 pub use clients::Clients;
 pub use commands::{archived, check, copy, create, restore, salvage, scheduled, secondary, verify};
 pub use eyrie_milvus_client::{Error, ErrorKind, Result};
-pub use repository::{lock, object_roots, store};
+pub use repository::{object_roots, store};
 
 /// Locks a mutex, also after a thread has panicked with it.
 fn locked<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {

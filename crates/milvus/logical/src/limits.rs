@@ -79,10 +79,6 @@ pub const ANALYZED_LEN_MAX: usize = 256 << 10;
 /// How long to search Milvus's storage for the keys of a new collection before they count as missing: compaction may
 /// move them meanwhile.
 pub const READ_BACK_LIMIT: Duration = Duration::from_secs(120);
-/// Heartbeat interval of a lock; after three missed heartbeats it is stale.
-pub const WORKING_EVERY: Duration = Duration::from_secs(20);
-/// Maximum number of successive stale locks under one name.
-pub const WORKING_DEAD_MAX: usize = 1000;
 /// The primary keys that one query asks for.
 pub const KEYS_PER_QUERY: usize = 4096;
 /// A count that may rightly be below that of an import is final once it has not changed for so long.

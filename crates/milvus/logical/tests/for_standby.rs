@@ -9,6 +9,7 @@ use eyrie_milvus_logical::ErrorKind;
 use eyrie_milvus_logical::create::{self, Strategy};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_test_support::{assert_says, says};
+use eyrie_text::ArchiveFlags;
 use futures::TryStreamExt;
 use prost::Message;
 
@@ -73,15 +74,18 @@ async fn create_reads_from_etcd_what_milvus_does_not_tell() {
 
     let error = create(&world).await.unwrap_err();
     assert_eq!(error.kind, ErrorKind::Request, "{error}");
-    assert_says!(error.what, "setting_is_missing", "milvus.etcd.endpoints");
+    assert_says!(error.what(), "setting_is_missing", "milvus.etcd.endpoints");
     world.settings.etcd.endpoints = vec![Etcd::default().start().await];
     let failure = create(&world).await.unwrap_err();
-    assert_says!(failure.what, "cannot_read");
-    assert!(failure.what.contains("permission denied"), "{failure}");
+    assert_says!(failure.what(), "cannot_read");
+    assert!(failure.what().contains("permission denied"), "{failure}");
     world.settings.etcd.endpoints = vec![Etcd(index_and_field_keys()).start().await];
     world.settings.etcd.root = "another".into();
     let failure = create(&world).await.unwrap_err();
-    assert!(failure.kind == ErrorKind::NotFound && failure.next_step().contains("milvus.etcd.rootPath"), "{failure}");
+    assert!(
+        failure.kind == ErrorKind::NotFound && failure.next_step(ArchiveFlags::NONE).contains("milvus.etcd.rootPath"),
+        "{failure}"
+    );
     assert_eq!(world.backups.list("").try_collect::<Vec<_>>().await.unwrap().len(), 0, "nothing was begun");
     // Without `for_standby`, the backup succeeds with the metadata from Milvus's API.
     let (reporter, heard) = record_warnings();

@@ -79,8 +79,8 @@ async fn rows_that_were_deleted_and_written_again_are_restored() {
     world.fake_milvus.ignores_deletes();
     let restored = world.restore("one", &suffix("_s")).await.unwrap();
     let (_, why) = &restored.failed[0];
-    assert_says!(why.what, "imported_rows", 3);
-    assert_says!(why.what, "expected_rows", 1);
+    assert_says!(why.what(), "imported_rows", 3);
+    assert_says!(why.what(), "expected_rows", 1);
 }
 
 #[tokio::test]
@@ -92,8 +92,8 @@ async fn an_import_of_nothing_is_no_success() {
     let restored = world.restore("one", &suffix("_r")).await.unwrap();
     assert_eq!(restored.done, []);
     let (_, why) = &restored.failed[0];
-    assert_says!(why.what, "imported_rows", 0);
-    assert_says!(why.what, "expected_rows", 7);
+    assert_says!(why.what(), "imported_rows", 0);
+    assert_says!(why.what(), "expected_rows", 7);
 }
 
 #[tokio::test]
@@ -107,7 +107,7 @@ async fn a_collection_that_fails_does_not_sink_the_others() {
     assert_eq!(world.states().await, [("one".into(), State::Partial(vec!["default.stuck".into()]))]);
     let wanted = Options { filter: Filter::parse("stuck").unwrap(), ..Options::default() };
     let why = create::create(&world.clients, &world.settings, &wanted, &Reporter::none()).await.unwrap_err();
-    assert!(why.what.contains("stuck"), "{why}");
+    assert!(why.what().contains("stuck"), "{why}");
     assert_eq!(world.states().await.len(), 1, "a backup of nothing left something");
 }
 
@@ -117,7 +117,7 @@ async fn logs_that_milvus_does_not_count_are_not_backed_up_as_rows() {
     world.fake_milvus.add("birds", &[(10, 0)]).await;
     world.fake_milvus.leave_an_uncounted_log("birds").await;
     let why = world.create("one").await.unwrap_err();
-    assert_says!(why.what, "counts_differ", 13, 10);
+    assert_says!(why.what(), "counts_differ", 13, 10);
 }
 
 /// Binlogs are copied while Milvus still flushes. Copies of a segment that is compacted afterwards are removed from the
@@ -196,7 +196,7 @@ async fn milvus_is_gone_after_every_call() {
     for left in 0..calls {
         world.fake_milvus.dies_after(Some(left));
         let why = world.create("one").await.unwrap_err();
-        assert_says!(why.what, "call_failed");
+        assert_says!(why.what(), "call_failed");
         assert!(world.states().await.iter().all(|(name, _)| name == "whole"), "after {left} calls");
     }
     world.fake_milvus.dies_after(None);
@@ -279,7 +279,7 @@ async fn an_incremental_backup_copies_what_is_new() {
     // A referenced backup can't be deleted, and its loss is reported.
     let one = BackupName::parse("one").unwrap();
     let why = world.clients.store.plan_delete(&one).await.unwrap_err();
-    assert!(why.what.contains("three, two"), "{why}");
+    assert!(why.what().contains("three, two"), "{why}");
     let all: Vec<_> = world.clients.store.bucket().list("one/binlogs/insert_log/").try_collect().await.unwrap();
     world.clients.store.bucket().delete(&all[0].key).await.unwrap();
     let why = world.restore("three", &suffix("_s")).await.unwrap_err();
@@ -320,7 +320,7 @@ async fn damage_is_named_before_anything_is_made() {
             if !same_length {
                 let why = world.restore("one", &suffix("_r")).await.unwrap_err();
                 assert_eq!(why.kind, ErrorKind::Damaged, "{why}");
-                assert_says!(why.what, "nothing_changed");
+                assert_says!(why.what(), "nothing_changed");
                 assert!(!world.fake_milvus.rows().contains_key("birds_r"));
             }
             bucket.put(&entry.key, whole.clone()).await.unwrap();

@@ -18,6 +18,7 @@ use eyrie_milvus_logical::{Clients, Error, ErrorKind};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_test_support::{assert_says, phrase};
+use eyrie_text::ArchiveFlags;
 use futures::TryStreamExt;
 
 use crate::fake_milvus::FakeMilvus;
@@ -315,7 +316,7 @@ async fn every_living_row_is_restored_once() {
         assert!(left.is_empty(), "{left:?}");
         let again = world.restore(&wanted).await.unwrap_err();
         assert_eq!(again.kind, ErrorKind::Exists, "{again}");
-        assert_says!(again.what, "nothing_changed");
+        assert_says!(again.what(), "nothing_changed");
     }
 }
 
@@ -364,8 +365,8 @@ async fn damage_is_named_and_its_inputs_step_in() {
         assert_eq!(found.rows(), alive.len() as u64, "{name}");
         assert_eq!(segment(&found, 700).verdict, Verdict::Live);
         let refused = world.restore(&wanted).await.unwrap_err();
-        assert_says!(refused.what, "nothing_changed");
-        assert!(refused.next_step().contains("--accept-damage"), "{refused}");
+        assert_says!(refused.what(), "nothing_changed");
+        assert!(refused.next_step(ArchiveFlags::NONE).contains("--accept-damage"), "{refused}");
         bucket.put(&name, whole[&name].clone()).await.unwrap();
     }
     assert_eq!(world.fake_milvus.rows().len(), 0, "nothing was made");
@@ -377,7 +378,7 @@ async fn damage_is_named_and_its_inputs_step_in() {
     let found = world.found().await;
     assert!(found.bad_deletes.len() == 1 && found.bad_deletes[0].contains(&deltas), "{:?}", found.bad_deletes);
     assert_eq!(found.rows(), alive.len() as u64 + 10);
-    assert_says!(world.restore(&wanted).await.unwrap_err().what, "deletes_are_unreadable");
+    assert_says!(world.restore(&wanted).await.unwrap_err().what(), "deletes_are_unreadable");
     let accepted = Wanted { accept_damage: true, ..wanted };
     assert_eq!(world.restore(&accepted).await.unwrap(), alive.len() as u64 + 10);
 }
@@ -393,8 +394,8 @@ async fn a_forgotten_import_makes_the_new_collection_unusable() {
 
     let failure = world.restore(&world.wanted().await).await.unwrap_err();
 
-    assert_says!(failure.next_step(), "do_not_use");
-    assert_says!(failure.next_step(), "drop_it");
+    assert_says!(failure.next_step(ArchiveFlags::NONE), "do_not_use");
+    assert_says!(failure.next_step(ArchiveFlags::NONE), "drop_it");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -405,10 +406,10 @@ async fn what_is_wrong_is_refused_before_anything_is_made() {
     let mut other = wanted.clone();
     other.schema.fields[1].dim = Some(8);
     let refused = world.restore(&other).await.unwrap_err();
-    assert_says!(refused.what, "dimension_differs", 8, 4);
+    assert_says!(refused.what(), "dimension_differs", 8, 4);
     let segments = |ids: &[i64]| Wanted { segments: Some(BTreeSet::from_iter(ids.iter().copied())), ..wanted.clone() };
     let missing = world.restore(&segments(&[600, 999])).await.unwrap_err();
-    assert!(missing.kind == ErrorKind::NotFound && missing.what.contains("999"), "{missing}");
+    assert!(missing.kind == ErrorKind::NotFound && missing.what().contains("999"), "{missing}");
     let nowhere = world.restore(&Wanted { collection: 1, ..wanted.clone() }).await.unwrap_err();
     assert_eq!(nowhere.kind, ErrorKind::NotFound);
     assert_eq!(world.fake_milvus.rows().len(), 0, "nothing was made");
@@ -416,8 +417,8 @@ async fn what_is_wrong_is_refused_before_anything_is_made() {
     // An import that completes without rows is detected.
     world.fake_milvus.goes_blind(true);
     let blind = world.restore(&wanted).await.unwrap_err();
-    assert_says!(blind.what, "milvus_imported_rows", 0);
-    assert_says!(blind.next_step(), "drop_it");
+    assert_says!(blind.what(), "milvus_imported_rows", 0);
+    assert_says!(blind.next_step(ArchiveFlags::NONE), "drop_it");
     world.fake_milvus.goes_blind(false);
     world.fake_milvus.drop_collection_now("birds");
 

@@ -111,7 +111,7 @@ async fn types_that_the_files_do_not_tell_are_marked_and_checked() {
     let mut wanted = world.wanted().await;
     wanted.schema.fields[3].kind = "SparseFloatVector".into();
     let error = world.restore(&wanted).await.unwrap_err();
-    assert_says!(error.what, "value_has_another_type", "SparseFloatVector", "JSON");
+    assert_says!(error.what(), "value_has_another_type", "SparseFloatVector", "JSON");
     world.restore(&world.wanted().await).await.expect("the refusal has created no collection");
 }
 
@@ -126,11 +126,11 @@ async fn the_element_type_of_an_array_is_checked() {
     regroup(&world, 700, to_arrays).await;
 
     let mut wanted = world.wanted().await;
-    assert_says!(world.restore(&wanted).await.unwrap_err().what, "looks_like_array", "Int64");
+    assert_says!(world.restore(&wanted).await.unwrap_err().what(), "looks_like_array", "Int64");
     wanted.schema.fields[3].kind = "Array".into();
     wanted.schema.fields[3].max_capacity = Some(4);
     wanted.schema.fields[3].element_type = Some("Double".into());
-    assert_says!(world.restore(&wanted).await.unwrap_err().what, "array_in_schema", "Double");
+    assert_says!(world.restore(&wanted).await.unwrap_err().what(), "array_in_schema", "Double");
     wanted.schema.fields[3].element_type = Some("Int64".into());
     assert_eq!(world.restore(&wanted).await.unwrap(), 20);
 }
@@ -172,7 +172,7 @@ async fn nulls_stay_in_their_rows() {
 
     wanted.name.name = "strict".into();
     wanted.schema.fields[3].nullable = false;
-    assert!(world.restore(&wanted).await.unwrap_err().what.contains("nullable: true"));
+    assert!(world.restore(&wanted).await.unwrap_err().what().contains("nullable: true"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

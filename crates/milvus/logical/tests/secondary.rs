@@ -13,6 +13,7 @@ use eyrie_milvus_logical::{Clients, ErrorKind, Result, server};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_test_support::assert_says;
+use eyrie_text::ArchiveFlags;
 use futures::TryStreamExt;
 
 use crate::source_backup::{FLUSH, backup, content, delete_log};
@@ -87,11 +88,11 @@ impl World {
     async fn refused(&self, kind: ErrorKind) -> String {
         let failure = self.restore().await.unwrap_err();
         assert_eq!(failure.kind, kind, "{failure:?}");
-        assert_says!(failure.what, "nothing_changed");
+        assert_says!(failure.what(), "nothing_changed");
         let planned = secondary::plan(&self.clients, &self.settings, &name(), &self.options).await.unwrap_err();
-        assert_eq!(planned.what, failure.what, "a dry run says the same");
+        assert_eq!(planned.what(), failure.what(), "a dry run says the same");
         assert_eq!(self.standby.state().taken, []);
-        failure.what
+        failure.what()
     }
 }
 
@@ -241,7 +242,10 @@ async fn a_sealed_backup_is_refused_without_its_key() {
     world.backups.put("one/eyrie/manifest.json", manifest.to_bytes()).await.unwrap();
     world.backups.put("one/meta/full_meta.json.age", &b"age-encryption.org/v1"[..]).await.unwrap();
     let failure = world.restore().await.unwrap_err();
-    assert!(failure.kind == ErrorKind::Denied && failure.next_step().contains("--identity"), "{failure:?}");
+    assert!(
+        failure.kind == ErrorKind::Denied && failure.next_step(ArchiveFlags::NONE).contains("--identity"),
+        "{failure:?}"
+    );
     assert_eq!(world.standby.state().taken, []);
 }
 
@@ -337,8 +341,8 @@ async fn what_milvus_does_not_do_is_an_error() {
         world.write(&info).await;
         fault(&mut world.standby.state());
         let failure = world.restore().await.unwrap_err();
-        assert_says!(failure.next_step(), "deploy_anew");
-        failure.what
+        assert_says!(failure.next_step(ArchiveFlags::NONE), "deploy_anew");
+        failure.what()
     };
     let what = fault(|state| state.makes_nothing = true).await;
     assert_says!(what, "collection_did_not_appear");
@@ -368,7 +372,7 @@ async fn it_can_be_ended_before_its_time() {
     let failure = secondary::restore(clients, settings, &name(), &world.options, &reporter, Box::pin(importing))
         .await
         .unwrap_err();
-    assert_says!(failure.what, "stopped_early");
+    assert_says!(failure.what(), "stopped_early");
     assert_eq!(storage.list("").try_collect::<Vec<_>>().await.unwrap().len(), 0, "nothing is left");
     assert!(!world.standby.state().taken.iter().any(|(_, _, kind)| *kind == 37), "replication must not begin");
 }

@@ -2,20 +2,11 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
+
+use eyrie_text::Advice;
 
 /// Result of this crate's operations.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
-
-/// A failed operation. Formats as its cause; the advice is [`ErrorKind::next_step`].
-#[derive(Clone, Debug, thiserror::Error)]
-#[error("{cause}")]
-pub struct Error {
-    pub kind: ErrorKind,
-    /// What failed, and why.
-    pub cause: String,
-    source: Option<Arc<dyn std::error::Error + Send + Sync>>,
-}
 
 /// Kinds of errors, by the action that the user must take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,6 +26,15 @@ pub enum ErrorKind {
 }
 
 impl ErrorKind {
+    fn safe(self) -> &'static str {
+        ""
+    }
+
+    /// An error is shown as a part of another one, which takes [`Self::next_step`].
+    fn advice(self) -> Option<Advice> {
+        None
+    }
+
     /// Advice for the user.
     pub fn next_step(self) -> &'static str {
         match self {
@@ -50,19 +50,12 @@ impl ErrorKind {
     }
 }
 
-impl Error {
-    pub(crate) fn new(kind: ErrorKind, cause: impl Into<String>) -> Self {
-        Self { kind, cause: cause.into(), source: None }
-    }
+eyrie_text::error_type!(ErrorKind);
 
+impl Error {
     /// An error in the words of `source`.
     pub(crate) fn of(kind: ErrorKind, source: impl std::error::Error + Send + Sync + 'static) -> Self {
         Self::new(kind, source.to_string()).caused_by(source)
-    }
-
-    /// Keeps the error that has led to this one. `-v` prints it, so it must not quote a secret.
-    pub(crate) fn caused_by(self, source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
-        Self { source: Some(source.into().into()), ..self }
     }
 
     /// As `caused_by`, and appends a colon and the source to the message.
@@ -114,15 +107,6 @@ impl Error {
     }
 }
 
-/// Sources cannot be compared, and are ignored.
-impl PartialEq for Error {
-    fn eq(&self, other: &Self) -> bool {
-        (self.kind, &self.cause) == (other.kind, &other.cause)
-    }
-}
-
-impl Eq for Error {}
-
 impl From<eyrie_object_storage::Error> for Error {
     fn from(error: eyrie_object_storage::Error) -> Self {
         use eyrie_object_storage::ErrorKind as Storage;
@@ -133,8 +117,6 @@ impl From<eyrie_object_storage::Error> for Error {
             Storage::Damaged => ErrorKind::Damaged,
             _ => ErrorKind::Unavailable,
         };
-        // Its second line is advice, which the caller takes from the kind.
-        let cause = error.to_string().lines().next().unwrap_or_default().to_owned();
-        Self::new(kind, cause).caused_by(error)
+        Self::new(kind, error.what()).caused_by(error)
     }
 }

@@ -155,13 +155,15 @@ impl Facts {
         let is_emptied = matches!(self.archive_failure, Some(Finding::ArchiveEmptied(_)));
         let mut findings: Vec<Finding> = self.archive_failure.iter().cloned().collect();
         if !self.is_archive_checked {
-            findings.push(Finding::ArchiveUnreadable("it has not been read yet".into()));
+            findings.push(Finding::ArchiveUnreadable("it has not been read yet".into(), None));
         }
         findings.extend(self.archive.iter().flat_map(|archive| archive.evidence.findings.clone()));
         findings.extend(self.damage.iter().cloned().map(Finding::FilesDamaged));
         findings.extend(self.milvus_move.clone().map(Finding::MilvusMoved));
         findings.extend(self.lock_faults.iter().cloned().map(Finding::NotLocked));
-        findings.extend(self.find_silence().map(|silence| Finding::Store(StoreFault::Unreadable(silence))));
+        findings.extend(
+            self.describe_silence().map(|silence| Finding::Store(StoreFault::Unreadable(format!("it {silence}")))),
+        );
 
         let of_cluster = self.source.iter().flat_map(|report| &report.findings);
         findings.extend(of_cluster.map(|finding| Finding::Store(StoreFault::Unhealthy(finding.describe()))));
@@ -181,17 +183,17 @@ impl Facts {
     }
 
     /// A sentence on a source that does not respond, once that has lasted longer than an election or a restart.
-    fn find_silence(&self) -> Option<String> {
+    pub(super) fn describe_silence(&self) -> Option<String> {
         let is_unreachable = self.source.as_ref().is_some_and(|report| report.unreachable.is_some());
         match (self.phase, self.silence_ms) {
-            (Phase::Running, None) => Some("it has not responded yet".into()),
+            (Phase::Running, None) => Some("has not responded yet".into()),
             (Phase::Running, Some(silence_ms)) => {
                 let is_long = silence_ms >= SILENCE_MAX_MS;
                 let is_known = self.is_disconnected && (is_long || self.lag_ms > self.lag_limit_ms);
                 (is_known || is_unreachable && is_long)
-                    .then(|| format!("it has not responded for {}", duration(silence_ms)))
+                    .then(|| format!("has not responded for {}", duration(silence_ms)))
             }
-            _ => is_unreachable.then(|| "it does not respond".into()),
+            _ => is_unreachable.then(|| "does not respond".into()),
         }
     }
 }

@@ -4,14 +4,14 @@ use eyrie_archive::wording::{duration, plural};
 use eyrie_catalog::assessment::{DamagedFiles, EvidenceDepth, Finding, StoreFault};
 use eyrie_catalog::record::{CheckState, Drilled, WriteCheck};
 use eyrie_catalog::{LossCause, MissingData, SourceLoss, Verdict};
-use eyrie_text::command;
+use eyrie_text::{ArchiveFlags, command};
 
 use super::facts::{Phase, SILENCE_MAX_MS};
 use super::health::AlarmContext;
 use super::{Alarm, AlarmKind};
 use crate::assessment::{
-    DOUBT_ADVICE, MOVED_ADVICE, UNNAMED_ADVICE, advise_on_drill, advise_on_lock, advise_on_rows, describe, propose_recovery,
-    write_drill_flags,
+    DOUBT_ADVICE, MOVED_ADVICE, UNNAMED_ADVICE, advise_on_drill, advise_on_lock, advise_on_rows, describe,
+    propose_recovery, write_drill_flags,
 };
 
 /// After a restore, the backup reads every object once before a point in time is complete.
@@ -42,10 +42,15 @@ impl AlarmContext<'_> {
                 ),
             )),
             // before the first reading, the alarm is `stopped`
-            Finding::ArchiveUnreadable(cause) => self.facts.archive_failure.is_some().then(|| {
+            Finding::ArchiveUnreadable(cause, advice) => self.facts.archive_failure.is_some().then(|| {
                 let sentence =
                     "The archive cannot be read. New changes may not be protected, and nothing can be restored now.";
-                Alarm::new(AlarmKind::ArchiveUnreachable, sentence, format!("Cause: {cause}"))
+                let next = advice.as_ref().map(|advice| format!(" Next: {}.", advice.on(ArchiveFlags::NONE)));
+                Alarm::new(
+                    AlarmKind::ArchiveUnreachable,
+                    sentence,
+                    format!("Cause: {cause}.{}", next.unwrap_or_default()),
+                )
             }),
             Finding::NewestIncomplete(newest) => self.objects_missing(newest),
             Finding::NeverBackedUp => self.never_backed_up(),
@@ -74,7 +79,7 @@ impl AlarmContext<'_> {
                 let subject = fault.replica.clone().unwrap_or_default().into();
                 Some(Alarm { subject, ..plain(AlarmKind::NotLocked, advise_on_lock(fault)) })
             }
-            Finding::Store(StoreFault::Unreadable(silence)) => Some(self.source_unreachable(silence)),
+            Finding::Store(StoreFault::Unreadable(_)) => self.source_unreachable(),
             Finding::Store(StoreFault::Unhealthy(problem)) => {
                 let mut of_cluster = self.facts.source.iter().flat_map(|report| &report.findings);
                 let critical = of_cluster.find(|critical| critical.describe() == *problem)?;
@@ -92,9 +97,11 @@ impl AlarmContext<'_> {
                 let alarm = Alarm::new(AlarmKind::CollectionUnnamed, sentence, format!("{UNNAMED_ADVICE}:"));
                 Some(alarm.with_command("backup acknowledge"))
             }
-            Finding::SegmentFaults { .. } => Some(plain(AlarmKind::RowsStoredWrongly, &advise_on_rows(finding)?)),
+            Finding::SegmentFaults { .. } => {
+                Some(plain(AlarmKind::RowsStoredWrongly, &advise_on_rows(finding, ArchiveFlags::NONE)?))
+            }
             Finding::WritesUnconfirmed(check) => {
-                let mut alarm = plain(classify_check(check), &advise_on_rows(finding)?);
+                let mut alarm = plain(classify_check(check), &advise_on_rows(finding, ArchiveFlags::NONE)?);
                 // each loss of the queue gets its own notification
                 if let Some(point) = &check.point
                     && !check.is_of_restore()
@@ -207,16 +214,16 @@ impl AlarmContext<'_> {
         Some(Alarm::new(AlarmKind::ObjectsMissing, sentence, advice).with_command("backup list"))
     }
 
-    fn source_unreachable(&self, silence: &str) -> Alarm {
+    fn source_unreachable(&self) -> Option<Alarm> {
         let facts = self.facts;
         let checked = facts.source.as_ref().and_then(|report| report.unreachable.as_deref());
         let cause = facts.trouble.as_deref().or(checked).map(|cause| format!(" Cause: {cause}")).unwrap_or_default();
         let advice = format!("Check that etcd is running; the backup continues when etcd responds.{cause}");
-        let sentence = format!("The source{}. {}", silence.trim_start_matches("it"), self.describe_loss());
+        let sentence = format!("The source {}. {}", facts.describe_silence()?, self.describe_loss());
 
         let is_first_attempt = facts.phase == Phase::Running && facts.silence_ms.is_none();
         let is_expected = is_first_attempt && facts.phase_ms < SILENCE_MAX_MS;
-        Alarm { is_expected, ..Alarm::new(AlarmKind::SourceUnreachable, sentence, advice) }
+        Some(Alarm { is_expected, ..Alarm::new(AlarmKind::SourceUnreachable, sentence, advice) })
     }
 
     /// Whether another alarm already says why the archive has no recent point in time.
@@ -271,8 +278,8 @@ impl AlarmContext<'_> {
     fn source_lost_data(&self, loss: &SourceLoss) -> Alarm {
         let advice = format!(
             "To get the lost data back, run `{}`. If the loss is intended, run `{acknowledge}`. See what can be restored:",
-            propose_recovery(loss),
-            acknowledge = command!("acknowledge")
+            propose_recovery(loss).on(ArchiveFlags::NONE),
+            acknowledge = command!("acknowledge").on(ArchiveFlags::NONE)
         );
         let newest = self.protection.and_then(|known| known.newest.as_ref());
         let is_in_timeline = newest.is_some_and(|newest| newest.timeline == loss.timeline);
@@ -287,17 +294,24 @@ fn drill_failed(failed: &Drilled) -> Alarm {
     let cause = format!("Cause: revision {}: {}.", failed.revision, failed.detail.trim_end_matches('.'));
     if !failed.is_of_newest() {
         let sentence = "A drill (test restore) of an earlier point in time failed.";
-        let alarm =
-            Alarm::new(AlarmKind::HistoryDamaged, sentence, format!("{cause} Next: {}.", advise_on_drill(failed)));
+        let alarm = Alarm::new(
+            AlarmKind::HistoryDamaged,
+            sentence,
+            format!("{cause} Next: {}.", advise_on_drill(failed, ArchiveFlags::NONE)),
+        );
         return Alarm { subject: "drill".into(), ..alarm };
     }
 
     let sentence = "A drill (test restore) failed.";
-    if write_drill_flags(failed).is_empty() {
+    if write_drill_flags(failed).is_empty() && failed.scope.as_ref().is_none_or(|scope| scope.advice.is_none()) {
         let advice = format!("{cause} Fix the cause, then repeat the drill:");
         Alarm::new(AlarmKind::DrillFailed, sentence, advice).with_command("backup drill")
     } else {
-        Alarm::new(AlarmKind::DrillFailed, sentence, format!("{cause} Next: {}.", advise_on_drill(failed)))
+        Alarm::new(
+            AlarmKind::DrillFailed,
+            sentence,
+            format!("{cause} Next: {}.", advise_on_drill(failed, ArchiveFlags::NONE)),
+        )
     }
 }
 

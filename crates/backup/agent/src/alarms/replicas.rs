@@ -6,7 +6,7 @@ use eyrie_archive::config::ReplicaSection;
 use eyrie_archive::wording::{duration, plural};
 use eyrie_catalog::assessment::{Finding, ReplicaFault};
 use eyrie_catalog::{Catalog, Protection, Revision, UnixMillis};
-use eyrie_text::command;
+use eyrie_text::{ArchiveFlags, command};
 use serde::Serialize;
 
 use super::{Alarm, AlarmKind, Facts, Phase};
@@ -185,7 +185,7 @@ impl ReplicaFacts {
         let advice = format!(
             "First problem: {first}. The agent repairs each file that is intact in the archive. To see what is \
              affected, run `{verify}` with `--replica {name}`.",
-            verify = command!("verify")
+            verify = command!("verify").on(ArchiveFlags::NONE)
         );
         Alarm::new(AlarmKind::ReplicaDamaged, sentence, advice)
     }
@@ -198,8 +198,8 @@ impl ReplicaFacts {
             "First problem: {first}. If a file of the archive is damaged, run `{verify}`; the agent then copies the \
              repaired file. If the data of a hold is missing, create a new replica, or release the hold. To see what \
              the replica contains, run `{list}` with `--replica {name}`.",
-            verify = command!("verify --read-data --repair"),
-            list = command!("list")
+            verify = command!("verify --read-data --repair").on(ArchiveFlags::NONE),
+            list = command!("list").on(ArchiveFlags::NONE)
         );
         Alarm::new(AlarmKind::ReplicaDamaged, sentence, advice)
     }

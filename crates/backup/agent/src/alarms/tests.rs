@@ -132,7 +132,7 @@ fn cause_of(kind: AlarmKind) -> Facts {
             ..healthy()
         },
         AlarmKind::ArchiveUnreachable => {
-            Facts { archive_failure: Some(Finding::ArchiveUnreadable("x".into())), ..healthy() }
+            Facts { archive_failure: Some(Finding::ArchiveUnreadable("x".into(), None)), ..healthy() }
         }
         AlarmKind::Damaged | AlarmKind::HistoryDamaged => {
             let damage = DamagedFiles {

@@ -50,7 +50,7 @@ impl Examination {
             ErrorKind::NoArchive | ErrorKind::ArchiveVanished | ErrorKind::CatalogDamaged => {
                 Finding::ArchiveEmptied(error.what())
             }
-            _ => Finding::ArchiveUnreadable(error.to_string()),
+            _ => Finding::ArchiveUnreadable(error.what(), error.advice()),
         }
     }
 

@@ -28,8 +28,10 @@ pub(crate) use self::releases::{find_last_drill, name_releases};
 pub use self::store::find_silent_milvus;
 pub(crate) use self::store::find_store_fault;
 pub use self::summary::{AgentState, ReplicaCopy, ShownFinding, ShownWarning, Situation, Summary};
-pub use self::words::{Advisor, describe, propose_recovery, quote};
-pub(crate) use self::words::{DOUBT_ADVICE, MOVED_ADVICE, UNNAMED_ADVICE, advise_on_drill, advise_on_rows, write_drill_flags};
+pub use self::words::{Advisor, describe, propose_recovery};
+pub(crate) use self::words::{
+    DOUBT_ADVICE, MOVED_ADVICE, UNNAMED_ADVICE, advise_on_drill, advise_on_rows, write_drill_flags,
+};
 
 /// The limits of a configuration, for a command that judges what the archive has, however old that is.
 pub fn limits_without_age(config: &Config) -> Limits {

@@ -3,12 +3,12 @@
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::Result;
 use eyrie_archive::config::Config;
-use eyrie_milvus_formats::catalog::{CatalogReader, ImportObstacle};
 use eyrie_catalog::assessment::Finding;
+use eyrie_milvus_formats::catalog::{CatalogReader, ImportObstacle};
 use eyrie_milvus_formats::ids::CollectionId;
 use eyrie_milvus_formats::{Catalog, Doubt, Roots};
 use eyrie_source::etcd::Source;
-use eyrie_text::{advice, command, command_name, printable};
+use eyrie_text::{ArchiveFlags, advice, command, command_name, printable};
 
 use super::ShownWarning;
 use crate::limits::STORE_READ_LIMIT;
@@ -35,11 +35,11 @@ pub async fn find_obstacles(config: &Config, roots: &[Roots]) -> Obstacles {
         let read = tokio::time::timeout(STORE_READ_LIMIT, read_keys(config, roots, &mut reader)).await;
         let catalog = reader.finish();
         findings.extend(find_doubts(&catalog));
-        warnings.extend(describe(&catalog));
+        warnings.extend(describe(&catalog, &config.caller.flags));
         if read.is_err() && !catalog.collections.is_empty() {
             warnings.push(ShownWarning {
                 sentence: "Milvus has too many keys to check here whether Eyrie understands them all".into(),
-                next: advice!("after each upgrade of Milvus, run `{}`", command!("drill")).to_string(),
+                next: advice!("after each upgrade of Milvus, run `{}`", command!("drill")).on(&config.caller.flags),
             });
         }
     }
@@ -84,13 +84,13 @@ fn find_doubts(catalog: &Catalog) -> Vec<Finding> {
     catalog.doubts_of_existing().by_reason().into_iter().map(describe).map(Finding::NotUnderstood).collect()
 }
 
-fn describe(catalog: &Catalog) -> Vec<ShownWarning> {
+fn describe(catalog: &Catalog, flags: &ArchiveFlags) -> Vec<ShownWarning> {
     let describe_one = |(obstacle, ids): (ImportObstacle, Vec<_>)| {
         let names = name_all(catalog, &ids);
         let restore = command_name!("restore");
         let sentence = format!("`{restore} --collection` and `undo` cannot bring back the rows of {names}: {obstacle}");
         let next = advice!("after a mistake, use `{}`, or docs/runbooks/collection-dropped.md", command!("recover"));
-        ShownWarning { sentence, next: next.to_string() }
+        ShownWarning { sentence, next: next.on(flags) }
     };
     catalog.list_import_obstacles().into_iter().map(describe_one).collect()
 }
@@ -119,7 +119,8 @@ mod tests {
         let pairs = pairs.map(|(key, value)| (format!("by-dev/meta/root-coord/{key}").into_bytes(), value));
 
         let catalog = Catalog::read(&Roots::new("by-dev"), pairs);
-        let mut sentences: Vec<String> = describe(&catalog).into_iter().map(|warning| warning.sentence).collect();
+        let mut sentences: Vec<String> =
+            describe(&catalog, ArchiveFlags::NONE).into_iter().map(|warning| warning.sentence).collect();
         sentences.extend(find_doubts(&catalog).iter().map(crate::assessment::describe));
 
         let named = |name: &str| sentences.iter().filter(|sentence| sentence.contains(name)).count();

@@ -10,10 +10,10 @@ use eyrie_catalog::default_restore::DefaultRestore;
 use eyrie_catalog::reach::Reach;
 use eyrie_catalog::record::Drilled;
 use eyrie_catalog::{Catalog, Completeness, Protection, UnixMillis};
-use eyrie_text::{byte_size, command, safe_text};
+use eyrie_text::{ArchiveFlags, byte_size, command, safe_text};
 use serde::Serialize;
 
-use super::{Advisor, MilvusReleases, SharedPlace, describe, find_last_drill, name_releases, quote};
+use super::{Advisor, MilvusReleases, SharedPlace, describe, find_last_drill, name_releases};
 use crate::notify::describe_receiver;
 
 /// A drill's time stops being an estimate when the archive has grown by this factor, and by [`GROWTH_MIN_BYTES`].
@@ -55,7 +55,7 @@ pub struct Situation<'a> {
     /// The releases that Milvus runs.
     pub releases: MilvusReleases,
     /// Chooses the next steps.
-    pub advisor: Advisor,
+    pub advisor: Advisor<'a>,
 }
 
 /// Whether an agent or a `tail` writes the archive.
@@ -158,7 +158,7 @@ pub struct Line {
 
 impl ShownFinding {
     /// All findings of an assessment.
-    pub fn list(assessment: &Assessment, advisor: Advisor) -> Vec<Self> {
+    pub fn list(assessment: &Assessment, advisor: Advisor<'_>) -> Vec<Self> {
         let show = |finding: &Finding| {
             let (question, answer) = finding.main_effect();
             let sentence = safe_text(&describe(finding));
@@ -190,7 +190,7 @@ impl ShownWarning {
              Milvus's bucket, problems of etcd, and failed jobs",
             config.agent.listen
         );
-        let heal = quote(command!("heal --dry-run"));
+        let heal = command!("heal --dry-run").quote(&config.caller.flags);
         Self { sentence, next: format!("run this command on the agent's machine, or check the bucket with {heal}") }
     }
 
@@ -202,14 +202,14 @@ impl ShownWarning {
     }
 
     /// The warning about copies that would all be lost with Milvus, unless the user has accepted that.
-    pub fn of_shared_place(place: Option<SharedPlace>, catalog: &Catalog) -> Option<Self> {
+    pub fn of_shared_place(place: Option<SharedPlace>, catalog: &Catalog, flags: &ArchiveFlags) -> Option<Self> {
         let place = place?;
         if catalog.accepts_shared_place() || catalog.replica().is_some() {
             return None;
         }
         let next = format!(
             "add a replica on another server (docs/replicas.md). To accept this risk, run {}",
-            quote(command!("acknowledge --shared-place"))
+            command!("acknowledge --shared-place").quote(flags)
         );
         Some(Self { sentence: format!("the archive is {place}"), next })
     }
@@ -310,7 +310,9 @@ impl Situation<'_> {
     }
 
     fn list_warnings(&self) -> Vec<ShownWarning> {
-        let place = self.catalog.and_then(|catalog| ShownWarning::of_shared_place(self.shared_place, catalog));
+        let place = self
+            .catalog
+            .and_then(|catalog| ShownWarning::of_shared_place(self.shared_place, catalog, self.advisor.flags));
         let survivors = self.replicas.iter().filter(|_| self.catalog.is_none());
         let survivors = survivors.filter_map(ShownWarning::of_surviving_replica);
         survivors
@@ -334,7 +336,7 @@ impl Situation<'_> {
         );
         Some(ShownWarning {
             sentence,
-            next: format!("run {}, or wait for the agent's drill", quote(command!("drill"))),
+            next: format!("run {}, or wait for the agent's drill", command!("drill").quote(self.advisor.flags)),
         })
     }
 
@@ -345,7 +347,7 @@ impl Situation<'_> {
     fn describe_loss(&self, summary: &Summary) -> String {
         let is_unseen = |finding: &Finding| match finding {
             Finding::FilesDamaged(files) => files.depth == EvidenceDepth::Lookup,
-            Finding::ArchiveUnreadable(_) | Finding::MilvusMoved(_) => true,
+            Finding::ArchiveUnreadable(..) | Finding::MilvusMoved(_) => true,
             _ => false,
         };
         if self.assessment.findings.iter().any(is_unseen) {
@@ -396,7 +398,7 @@ impl Situation<'_> {
     }
 
     fn describe_restore_time(&self) -> String {
-        let drill_command = quote(command!("drill"));
+        let drill_command = command!("drill").quote(self.advisor.flags);
         match self.find_measured_drill() {
             None => format!("not known; {drill_command} estimates it"),
             Some((drill, false)) => {

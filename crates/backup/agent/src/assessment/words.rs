@@ -7,7 +7,7 @@ use eyrie_catalog::assessment::{DamagedFiles, EvidenceDepth, Finding, ReplicaFau
 use eyrie_catalog::record::{DrillCheck, Drilled, SegmentFault, SegmentFaultKind};
 use eyrie_catalog::{MissingData, Revision, SourceLoss, TimelineId, Verdict};
 use eyrie_milvus_formats::object::is_of_snapshot;
-use eyrie_text::{ProposedCommand, add_typed_flags, command, command_name};
+use eyrie_text::{ArchiveFlags, ProposedCommand, command, command_name};
 
 /// What to do about [`Finding::MilvusMoved`].
 pub(crate) const MOVED_ADVICE: &str = concat!(
@@ -26,7 +26,9 @@ pub(crate) const DOUBT_ADVICE: &str =
 
 /// What the next step depends on, beside the finding.
 #[derive(Debug, Clone, Copy)]
-pub struct Advisor {
+pub struct Advisor<'a> {
+    /// The flags with which the user has named the archive.
+    pub flags: &'a ArchiveFlags,
     /// The flags of this command name the source.
     pub has_source: bool,
     /// An agent or a `tail` writes the archive, so `take` would be refused.
@@ -39,9 +41,7 @@ pub struct Advisor {
 pub fn describe(finding: &Finding) -> String {
     match finding {
         Finding::ArchiveEmptied(cause) => format!("the archive was emptied, or its disk is not mounted: {cause}"),
-        Finding::ArchiveUnreadable(error) => {
-            format!("the archive cannot be read: {}", error.lines().next().unwrap_or_default().trim_end_matches('.'))
-        }
+        Finding::ArchiveUnreadable(error, _) => format!("the archive cannot be read: {error}"),
         Finding::CatalogDamaged(damage) => damage.to_string(),
         Finding::FilesDamaged(files) => files.to_string(),
         Finding::FilesUnchecked(text) | Finding::BucketDamaged(text) | Finding::NotUnderstood(text) => text.clone(),
@@ -52,8 +52,6 @@ pub fn describe(finding: &Finding) -> String {
         Finding::KeyUnknown => "objects need an earlier private key, and no drill has shown that you have it".into(),
         Finding::DrillFailed(drill) => {
             let Drilled { revision, detail, .. } = &drill.what;
-            // the archive stores commands without the user's flags
-            let detail = add_typed_flags(detail);
             format!("a drill (test restore) failed at revision {revision}: {}", detail.trim_end_matches('.'))
         }
         Finding::Behind { age_ms, limit_ms } => format!(
@@ -86,11 +84,6 @@ pub fn describe(finding: &Finding) -> String {
     }
 }
 
-/// A command in a sentence.
-pub fn quote(command: ProposedCommand) -> String {
-    format!("`{command}`")
-}
-
 /// The command that restores the point in time before a loss. After the loss of etcd, `recover` chooses that point by itself.
 pub fn propose_recovery(loss: &SourceLoss) -> ProposedCommand {
     if loss.is_lost_store() {
@@ -100,17 +93,19 @@ pub fn propose_recovery(loss: &SourceLoss) -> ProposedCommand {
     }
 }
 
-impl Advisor {
+impl Advisor<'_> {
     /// The next step for a finding, without a full stop.
     pub fn advise(&self, finding: &Finding) -> String {
         match finding {
             Finding::ArchiveEmptied(_) => format!(
                 "mount the disk, or put the archive's files back. If only the catalog is lost, run {}",
-                quote(command!("rebuild"))
+                command!("rebuild").quote(self.flags)
             ),
-            Finding::ArchiveUnreadable(_) => "check the archive's server, and its address and credentials".into(),
-            Finding::CatalogDamaged(_) => format!("run {}, which says what is lost", quote(command!("verify"))),
-            Finding::FilesDamaged(files) => advise_on_files(files),
+            Finding::ArchiveUnreadable(..) => "check the archive's server, and its address and credentials".into(),
+            Finding::CatalogDamaged(_) => {
+                format!("run {}, which says what is lost", command!("verify").quote(self.flags))
+            }
+            Finding::FilesDamaged(files) => advise_on_files(files, self.flags),
             Finding::FilesUnchecked(_) => "run this command again".into(),
             Finding::NewestIncomplete(newest) => self.advise_on_point(newest).unwrap_or_else(|| self.archive_again()),
             Finding::NeverBackedUp
@@ -120,39 +115,39 @@ impl Advisor {
             Finding::QueueNotArchived(cause) => format!("fix the cause ({cause}), then {}", self.catch_up()),
             Finding::RowsBehind(_) => "flush the collections in Milvus, or let the backup read Milvus's queue".into(),
             Finding::KeyUnknown => {
-                format!("run {} with an --identity for each of your private keys", quote(command!("drill")))
+                format!("run {} with an --identity for each of your private keys", command!("drill").quote(self.flags))
             }
-            Finding::NotUnderstood(_) => format!("{DOUBT_ADVICE} {}", quote(command!("drill"))),
-            Finding::DrillFailed(drill) => advise_on_drill(&drill.what),
+            Finding::NotUnderstood(_) => format!("{DOUBT_ADVICE} {}", command!("drill").quote(self.flags)),
+            Finding::DrillFailed(drill) => advise_on_drill(&drill.what, self.flags),
             Finding::MilvusMoved(_) => MOVED_ADVICE.into(),
             Finding::MilvusSilent(_) => format!(
                 "start Milvus, or correct `milvus.address`. If Milvus does not start, run {}, which finds out what is lost",
-                quote(command!("recover"))
+                command!("recover").quote(self.flags)
             ),
-            Finding::Replica { name, fault } => advise_on_replica(name, fault, self.is_backup_running),
+            Finding::Replica { name, fault } => advise_on_replica(name, fault, self.is_backup_running, self.flags),
             Finding::NotLocked(fault) => super::advise_on_lock(fault).into(),
-            Finding::Store(fault) => advise_on_store(fault),
+            Finding::Store(fault) => advise_on_store(fault, self.flags),
             Finding::BucketDamaged(_) => {
                 format!(
                     "do not restart Milvus yet. Run {} to see what can be repaired",
-                    quote(command!("heal --dry-run"))
+                    command!("heal --dry-run").quote(self.flags)
                 )
             }
             Finding::SourceLost { loss, .. } => format!(
                 "{loss}. To get that data back, run {}. If clients have dropped collections, {} shows how to restore them \
                  without a stop. If the loss was intended, run {}",
-                quote(propose_recovery(loss)),
-                quote(command!("history")),
-                quote(command!("acknowledge"))
+                propose_recovery(loss).quote(self.flags),
+                command!("history").quote(self.flags),
+                command!("acknowledge").quote(self.flags)
             ),
-            Finding::CollectionsUnnamed(_) => format!("{UNNAMED_ADVICE} {}", quote(command!("acknowledge"))),
+            Finding::CollectionsUnnamed(_) => format!("{UNNAMED_ADVICE} {}", command!("acknowledge").quote(self.flags)),
             Finding::SegmentFaults { .. } | Finding::WritesUnconfirmed(_) => {
-                advise_on_rows(finding).unwrap_or_default()
+                advise_on_rows(finding, self.flags).unwrap_or_default()
             }
             Finding::QueueGap { after_ms, .. } => format!(
                 "check that Milvus has the rows written around that time, then run {}. A restore with --at {after_ms} \
                  has all writes up to then, and none after",
-                quote(command!("acknowledge"))
+                command!("acknowledge").quote(self.flags)
             ),
         }
     }
@@ -160,7 +155,7 @@ impl Advisor {
     /// What makes a revision complete; `None` if it is.
     pub fn advise_on_point(&self, verdict: &Verdict) -> Option<String> {
         let again = self.archive_again();
-        let heal = command!("heal --dry-run");
+        let heal = command!("heal --dry-run").on(self.flags);
         Some(match (&verdict.lost, &verdict.lacks) {
             (Some(_), _) => format!("take a new full snapshot: {again}"),
             (None, None | Some(MissingData::NotKept)) => return None,
@@ -183,7 +178,7 @@ impl Advisor {
                  data"
             ),
             (None, Some(MissingData::DamagedObjects { .. } | MissingData::DamagedIndex { .. })) => {
-                format!("run {}", quote(command!("verify --read-data --repair")))
+                format!("run {}", command!("verify --read-data --repair").quote(self.flags))
             }
         })
     }
@@ -201,11 +196,11 @@ impl Advisor {
         if self.is_backup_running {
             return format!(
                 "the running backup does this automatically. To see the result, run {}",
-                quote(command!("check"))
+                command!("check").quote(self.flags)
             );
         }
         let source = if self.has_source { "" } else { ", with the --etcd and --bucket of your backup" };
-        format!("run {}{source}", quote(command!("take").on_named_archive()))
+        format!("run {}{source}", command!("take").on_named_archive().quote(self.flags))
     }
 
     fn catch_up(&self) -> String {
@@ -220,10 +215,10 @@ impl Advisor {
 }
 
 /// What to do about rows that Milvus has stored wrongly or is missing; `None` for any other finding.
-pub(crate) fn advise_on_rows(finding: &Finding) -> Option<String> {
+pub(crate) fn advise_on_rows(finding: &Finding, flags: &ArchiveFlags) -> Option<String> {
     match finding {
-        Finding::SegmentFaults { faults, before } => Some(advise_on_faults(faults, *before)),
-        Finding::WritesUnconfirmed(check) => Some(advise_on_write_check(check, quote)),
+        Finding::SegmentFaults { faults, before } => Some(advise_on_faults(faults, *before, flags)),
+        Finding::WritesUnconfirmed(check) => Some(advise_on_write_check(check, flags)),
         _ => None,
     }
 }
@@ -247,17 +242,20 @@ pub(crate) fn write_drill_flags(failed: &Drilled) -> Vec<String> {
 }
 
 /// What closes the finding of a failed drill.
-pub(crate) fn advise_on_drill(failed: &Drilled) -> String {
-    let drill = quote(command!("drill").and(write_drill_flags(failed).iter().map(String::as_str)));
-    let mut advice = format!("fix the cause of the failed drill, then run {drill}");
+pub(crate) fn advise_on_drill(failed: &Drilled, flags: &ArchiveFlags) -> String {
+    let drill = command!("drill").and(write_drill_flags(failed).iter().map(String::as_str)).quote(flags);
+    let mut advice = match failed.scope.as_ref().and_then(|scope| scope.advice.as_ref()) {
+        Some(own) => format!("{}. Then run {drill}", own.on(flags)),
+        None => format!("fix the cause of the failed drill, then run {drill}"),
+    };
     if failed.can_be_acknowledged() {
-        advice += &format!(". If the drill itself was wrong, run {}", quote(command!("acknowledge")));
+        advice += &format!(". If the drill itself was wrong, run {}", command!("acknowledge").quote(flags));
     }
     advice
 }
 
-fn advise_on_files(files: &DamagedFiles) -> String {
-    let repair = quote(command!("verify --repair"));
+fn advise_on_files(files: &DamagedFiles, flags: &ArchiveFlags) -> String {
+    let repair = command!("verify --repair").quote(flags);
     if files.is_frozen {
         format!(
             "remove the bucket's rule that moves files to an archive tier, restore the files from that tier, and run \
@@ -266,7 +264,7 @@ fn advise_on_files(files: &DamagedFiles) -> String {
     } else if files.depth == EvidenceDepth::Lookup {
         format!("find out what deletes or changes the archive's files, and run {repair}")
     } else {
-        format!("run {}", quote(command!("verify --read-data --repair")))
+        format!("run {}", command!("verify --read-data --repair").quote(flags))
     }
 }
 
@@ -282,14 +280,14 @@ fn describe_replica(name: &str, fault: &ReplicaFault) -> String {
     }
 }
 
-fn advise_on_replica(name: &str, fault: &ReplicaFault, is_backup_running: bool) -> String {
+fn advise_on_replica(name: &str, fault: &ReplicaFault, is_backup_running: bool, flags: &ArchiveFlags) -> String {
     match fault {
         ReplicaFault::Unreadable(_) => "check the replica's server, and its address and credentials".into(),
         ReplicaFault::OtherArchive => "keep that archive, and give the replica an empty bucket or folder".into(),
         ReplicaFault::Behind(_) if is_backup_running => "read the agent's log, which says why it has not copied".into(),
-        ReplicaFault::Behind(_) => format!("run {}", quote(command!("copy").on_named_archive())),
+        ReplicaFault::Behind(_) => format!("run {}", command!("copy").on_named_archive().quote(flags)),
         ReplicaFault::Damaged(_) => {
-            format!("run {}", quote(command!("verify --read-data --repair --replica {}", name)))
+            format!("run {}", command!("verify --read-data --repair --replica {}", name).quote(flags))
         }
     }
 }
@@ -309,9 +307,9 @@ fn describe_store(fault: &StoreFault) -> String {
     }
 }
 
-fn advise_on_store(fault: &StoreFault) -> String {
-    let take = quote(command!("take").on_named_archive());
-    let recover = quote(command!("recover"));
+fn advise_on_store(fault: &StoreFault, flags: &ArchiveFlags) -> String {
+    let take = command!("take").on_named_archive().quote(flags);
+    let recover = command!("recover").quote(flags);
     match fault {
         StoreFault::NotConfigured => {
             format!("pass --config FILE. If Milvus is lost, run {recover} with this --archive")
@@ -343,7 +341,11 @@ fn describe_faults(faults: &[SegmentFault]) -> String {
     }
 }
 
-fn advise_on_faults(faults: &[SegmentFault], before: Option<(TimelineId, Option<Revision>)>) -> String {
+fn advise_on_faults(
+    faults: &[SegmentFault],
+    before: Option<(TimelineId, Option<Revision>)>,
+    flags: &ArchiveFlags,
+) -> String {
     let may_be_mended =
         |fault: &SegmentFault| fault.kind == SegmentFaultKind::Skipped && fault.forgotten_rows.is_none();
     let first = if faults.iter().all(may_be_mended) {
@@ -357,10 +359,10 @@ fn advise_on_faults(faults: &[SegmentFault], before: Option<(TimelineId, Option<
             let at = revision.map_or_else(|| "latest".to_owned(), |revision| revision.to_string());
             format!(
                 "To review and restore the newest point in time before the fault, which loses all later writes, run {}",
-                quote(command!("recover --timeline {} --at {}", timeline, at))
+                command!("recover --timeline {} --at {}", timeline, at).quote(flags)
             )
         }
-        None => format!("{} shows the points in time that you can restore", quote(command!("history"))),
+        None => format!("{} shows the points in time that you can restore", command!("history").quote(flags)),
     };
-    format!("{first}. {undo}. To keep the rows as they are, run {}", quote(command!("acknowledge")))
+    format!("{first}. {undo}. To keep the rows as they are, run {}", command!("acknowledge").quote(flags))
 }

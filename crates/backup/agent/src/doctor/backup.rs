@@ -16,6 +16,7 @@ pub(super) async fn examine(config: &Config) -> Vec<Finding> {
         examined => examined.unwrap_or_else(|error| Examination::of_failure(&error)),
     };
     let advisor = Advisor {
+        flags: &config.caller.flags,
         has_source: true,
         is_backup_running: examination.agent_state() == AgentState::Running,
         is_replica: examination.catalog().is_some_and(|catalog| catalog.replica().is_some()),

@@ -137,7 +137,7 @@ impl BucketCheck {
 fn failed(error: &Error) -> Finding {
     unchecked(
         format!("Milvus's bucket was not checked: {}", error.what()),
-        format!("To check it, {}.", error.next_step()),
+        format!("To check it, {}.", error.next_step(ArchiveFlags::NONE)),
     )
 }
 

@@ -183,7 +183,7 @@ async fn member(config: Config) -> ObservedMember {
         // The date has a resolution of one second, so its middle is the best estimate.
         clock_ahead_secs: date.map(|secs| secs as f64 + 0.5 - received_secs),
         certificate_ends: certificate.as_deref().and_then(ends),
-        metrics: got.map_err(|why| unwrapped(&why.to_string())).and_then(metrics),
+        metrics: got.map_err(|why| why.plain_cause()).and_then(metrics),
     }
 }
 
@@ -191,15 +191,11 @@ async fn member(config: Config) -> ObservedMember {
 fn plain(error: &CallError) -> StatusError {
     match error {
         CallError::Deadline(None) => StatusError::NoResponse(format!("no response within {} seconds", LIMIT.as_secs())),
-        CallError::Deadline(Some(problem)) | CallError::Broken(problem) => unwrapped(problem).as_str().into(),
+        CallError::Deadline(Some(problem)) | CallError::Broken(problem) => {
+            StatusError::NoResponse(problem.plain.clone())
+        }
         CallError::Status(_) | CallError::Local(_) => error.message().into(),
     }
-}
-
-fn unwrapped(problem: &str) -> String {
-    let inner = problem.split_once("transport: ").map_or(problem, |(_, inner)| inner.trim_end_matches('"'));
-    let cause = inner.trim_start_matches("Error while dialing ").trim_start_matches("dial tcp ");
-    cause.trim_end_matches('.').replace(": connect: ", ": ")
 }
 
 async fn status(config: Config) -> Result<MemberStatus, StatusError> {
@@ -323,12 +319,6 @@ fn memory_bytes() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn failed_connection_has_one_plain_cause() {
-        let raw = r#"connection error: desc = "transport: Error while dialing dial tcp a:1: connect: no route""#;
-        assert_eq!(unwrapped(raw), "a:1: no route");
-    }
 
     #[test]
     fn command_lines_of_stores_are_known() {

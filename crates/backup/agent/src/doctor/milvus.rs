@@ -5,7 +5,7 @@ use eyrie_api::etcdserverpb::RangeRequest;
 use eyrie_api::mvccpb::KeyValue;
 use eyrie_milvus_formats::census::Census;
 use eyrie_milvus_formats::{Catalog, Description, Layout, Roots};
-use eyrie_text::command;
+use eyrie_text::{ArchiveFlags, command};
 
 use super::collect::deadline;
 use super::model::{Metadata, Milvus};
@@ -83,7 +83,7 @@ pub(super) async fn metadata(client: &Client, root: &str) -> Option<Metadata> {
     if !all {
         metadata.notes = vec![format!(
             "this Milvus has {keys} keys, so only its version was read; `{show}` describes the rest",
-            show = command!("show")
+            show = command!("show").on(ArchiveFlags::NONE)
         )];
     }
     Some(metadata)

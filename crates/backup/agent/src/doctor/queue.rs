@@ -2,6 +2,7 @@
 
 use eyrie_archive::config::Config;
 use eyrie_capture::QueueRetention;
+use eyrie_text::ArchiveFlags;
 
 use super::rules::{Finding, Severity};
 
@@ -20,7 +21,7 @@ pub(super) async fn examine(config: &Config) -> Option<Finding> {
         ),
         Err(error) => {
             let what = format!("Milvus's message queue cannot be read: {}", error.cause);
-            (Severity::Warning, "queue-unreadable", what, error.next_step().to_owned())
+            (Severity::Warning, "queue-unreadable", what, error.next_step(ArchiveFlags::NONE).to_owned())
         }
     };
     Some(Finding { severity, kind, about: "message queue".into(), what, then })

@@ -22,6 +22,7 @@ use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::config::Config;
+use eyrie_archive::findings::Remedy;
 use eyrie_archive::findings::Warning;
 use eyrie_archive::running_backup::is_backup_running;
 use eyrie_archive::scratch::Scratch;
@@ -35,6 +36,7 @@ use eyrie_catalog::{
 };
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
+use eyrie_restore::collection::compare::advise_on_unresolved;
 use eyrie_restore::collection::{self, compare};
 use eyrie_restore::limits::BUMP_REVISION;
 use eyrie_restore::open::{self, MEMBER_NAME, OpenRequest, OpenedDirectory};
@@ -43,6 +45,7 @@ use eyrie_restore::whole::{
     self, Changes, ClusterTarget, Digest, InstanceSelection, Invocation, MetadataTarget, ObjectMode, ObjectsTarget,
     PreparedRestore, QueueTarget, Request, RestoreReport, Rpo,
 };
+use eyrie_text::Remedial;
 
 pub use self::milvus::{MilvusCommand, MilvusReport};
 pub(crate) use self::milvus::{check_answers, count_given_rows};
@@ -125,7 +128,9 @@ pub async fn drill(archive: &Archive, request: &DrillRequest, reporter: &Reporte
     };
 
     if let Err(problem) = ended {
-        report.wrong.push(problem.to_string());
+        let (what, remedy) = problem.split();
+        report.wrong.push(what);
+        report.remedy = remedy;
     }
     if report.full.is_none() {
         drill.name_attempt(&mut report);
@@ -133,6 +138,10 @@ pub async fn drill(archive: &Archive, request: &DrillRequest, reporter: &Reporte
     drill.compare_with_milvus(&mut report).await;
     archive.release_holds().await;
     report.has_passed = report.wrong.is_empty();
+    if report.find_unresolved().is_some() {
+        report.remedy = Some(advise_on_unresolved().into());
+    }
+    report.next = report.remedy.as_ref().and_then(Remedial::to_advice).map(|advice| advice.on(&archive.flags));
     report.scope = Some(drill.describe_scope(&report));
     drill.add_open_findings(&damage, &mut report);
     report.took_ms = millis(began.elapsed());
@@ -232,6 +241,11 @@ impl Drill<'_> {
             archive_bytes: self.catalog.totals().bytes,
             milvus_releases: report.milvus_releases.clone(),
             has_doubt: report.has_doubt(),
+            advice: report
+                .remedy
+                .as_ref()
+                .filter(|one| !matches!(one, Remedy::Worded(_)))
+                .and_then(Remedial::to_advice),
         }
     }
 
@@ -247,13 +261,16 @@ impl Drill<'_> {
         let assessment = assess(&Evidence::of_catalog(&catalog, &damage), &self.request.limits, UnixMillis::now());
 
         let advisor = Advisor {
+            flags: &self.archive.flags,
             has_source: self.request.invocation.has_source,
             is_backup_running: is_backup_running(&catalog),
             is_replica: catalog.replica().is_some(),
         };
         if self.request.is_of_newest {
             // The drill reports its own doubt.
-            for finding in assessment.findings_for(Judge::Backup).filter(|one| !matches!(one, Finding::NotUnderstood(_))) {
+            for finding in
+                assessment.findings_for(Judge::Backup).filter(|one| !matches!(one, Finding::NotUnderstood(_)))
+            {
                 report.wrong.push(format!("{}. Next: {}", describe(finding), advisor.advise(finding)));
             }
         }
@@ -271,6 +288,7 @@ impl Drill<'_> {
             compare::compare(config, &archive, report.turn.take().unwrap_or_default(), self.reporter).await;
 
         report.wrong = comparison.list_problems();
+        report.remedy = comparison.advice().map(Remedy::Step);
         report.turn = Some(comparison.turn.clone());
         report.comparison = Some(comparison);
     }

@@ -115,7 +115,8 @@ impl Drill<'_> {
             let Some((entry, error, damage)) = checked else { continue };
             failed += 1;
             if report.wrong.len() < NAMED_MAX {
-                report.wrong.push(format!("object {}: {error}", entry.source));
+                report.wrong.push(format!("object {}: {}", entry.source, error.what()));
+                report.remedy.get_or_insert_with(|| error.remedy());
             }
             damage.into_iter().for_each(|what| self.note_damage(&entry, what, report));
         }

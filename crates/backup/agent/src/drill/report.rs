@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use eyrie_archive::findings::Warning;
+use eyrie_archive::findings::{Remedy, Warning};
 use eyrie_archive::wording::duration;
 use eyrie_catalog::limits::NAMED_MAX;
 use eyrie_catalog::record::{ComparisonTurn, DamagedFile, Depth, DrillCheck, DrillScope, Drilled, Verified};
@@ -11,7 +11,7 @@ use eyrie_catalog::{RecordBody, Revision, Seq, TimelineId, UnixMillis};
 use eyrie_restore::collection::compare::{ComparisonReport, describe_unresolved};
 use eyrie_restore::render::Findings;
 use eyrie_restore::whole::{Digest, RowsPlan, Rpo};
-use eyrie_text::{byte_size, plural, printable, remove_typed_flags};
+use eyrie_text::{byte_size, plural, printable};
 use serde::Serialize;
 
 use super::MilvusReport;
@@ -23,6 +23,12 @@ pub struct DrillReport {
     pub ok: bool,
     /// Problems found, or else the open findings about the newest point in time.
     pub wrong: Vec<String>,
+    /// What to do about these problems.
+    #[serde(skip)]
+    pub(super) remedy: Option<Remedy>,
+    /// The same in words.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
     /// Whether the restore has passed its test. The record has only this: the other findings have their own records.
     #[serde(skip)]
     pub has_passed: bool,
@@ -111,7 +117,7 @@ impl DrillReport {
             rto_ms: self.rto_ms.unwrap_or_default(),
             detail: match unresolved {
                 _ if !self.has_passed => self.problems(),
-                Some(why) => remove_typed_flags(&why),
+                Some(why) => why,
                 None if self.has_doubt() => self.describe_doubts(),
                 None => self.summary(),
             },
@@ -163,7 +169,14 @@ impl DrillReport {
             }
             other => other.is_doubt().then(|| "a change of Milvus had an unknown type".to_owned()),
         };
-        self.warnings.iter().filter_map(describe).collect::<Vec<_>>().join("; ").chars().take(DETAIL_CHARS_MAX).collect()
+        self.warnings
+            .iter()
+            .filter_map(describe)
+            .collect::<Vec<_>>()
+            .join("; ")
+            .chars()
+            .take(DETAIL_CHARS_MAX)
+            .collect()
     }
 
     /// The result of a successful drill on one line.
@@ -185,11 +198,7 @@ impl DrillReport {
     /// The problems on one line.
     fn problems(&self) -> String {
         let of_comparison = self.comparison.as_ref().map(ComparisonReport::list_recorded_problems);
-        remove_typed_flags(&of_comparison.as_ref().unwrap_or(&self.wrong).join("; "))
-            .replace("\n  ", " ")
-            .chars()
-            .take(DETAIL_CHARS_MAX)
-            .collect()
+        of_comparison.as_ref().unwrap_or(&self.wrong).join("; ").chars().take(DETAIL_CHARS_MAX).collect()
     }
 
     fn checked(&self) -> String {
@@ -213,9 +222,7 @@ impl fmt::Display for DrillReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let secs = |ms: Option<u64>| ms.map_or("-".into(), |ms| format!("{:.1} s", ms as f64 / 1000.0));
         let verdict = match (self.ok, self.lacks_key) {
-            _ if self.is_unknown() => {
-                "The drill has copied everything, but whether the rows are right is UNKNOWN."
-            }
+            _ if self.is_unknown() => "The drill has copied everything, but whether the rows are right is UNKNOWN.",
             (true, _) if self.comparison.as_ref().is_some_and(ComparisonReport::has_compared_none) => {
                 "The drill succeeded, but NO COLLECTION WAS COMPARED with the running Milvus."
             }
@@ -226,6 +233,7 @@ impl fmt::Display for DrillReport {
         };
         writeln!(f, "{verdict}")?;
         self.wrong.iter().try_for_each(|wrong| writeln!(f, "  {wrong}"))?;
+        self.next.iter().try_for_each(|next| writeln!(f, "  Next: {next}."))?;
         write!(f, "{}", self.warnings)?;
 
         if let (Some(revision), Some(at)) = (self.revision, self.at_ms) {

@@ -3,7 +3,7 @@
 use eyrie_deployment::Result;
 use eyrie_deployment::init::config::Access;
 use eyrie_deployment::init::{AgentFiles, Milvus};
-use eyrie_deployment::settings::{Login, Secret};
+use eyrie_milvus_settings::{Login, Secret};
 use x509_parser::extensions::GeneralName;
 use x509_parser::pem::parse_x509_pem;
 

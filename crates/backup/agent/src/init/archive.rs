@@ -4,8 +4,8 @@ use std::path::Path;
 
 use eyrie_deployment::init::config::Archive;
 use eyrie_deployment::init::{Secrets, parse_config};
-use eyrie_deployment::settings::{Bucket, BucketAccess, Storage};
 use eyrie_deployment::{Error, Result};
+use eyrie_milvus_settings::{Bucket, BucketAccess, Storage};
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl, Secret, SecretSource};
 
 use super::invalid;
@@ -119,7 +119,7 @@ fn archive_of(config: &str) -> Option<BucketConfig> {
 
 #[cfg(test)]
 mod tests {
-    use eyrie_deployment::settings::{Layers, Mode};
+    use eyrie_milvus_settings::{Layers, Mode};
 
     use super::*;
 

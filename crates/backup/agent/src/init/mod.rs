@@ -20,5 +20,5 @@ pub use self::prepare::{Frontend, InitRequest, Note, Prepared, draft_files, prep
 
 /// The error for a request that `init` refuses.
 pub fn invalid(cause: impl Into<String>, next: impl Into<String>) -> Error {
-    Error::new(ErrorKind::Unsupported, cause).advise(next)
+    Error::new(ErrorKind::Unsupported, cause).advise(next.into())
 }

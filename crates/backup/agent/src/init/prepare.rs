@@ -5,7 +5,8 @@ use eyrie_deployment::init::config::{Access, Archive, Keys, agent_files};
 use eyrie_deployment::init::{
     AgentFiles, AgentState, Edits, Locations, Milvus, Record, Site, carry_over, parse_config,
 };
-use eyrie_deployment::settings::{Login, Overrides, RunningSettings};
+use eyrie_deployment::settings::RunningSettings;
+use eyrie_milvus_settings::{Login, Overrides};
 use eyrie_restore::live::ApiState;
 use eyrie_text::printable;
 

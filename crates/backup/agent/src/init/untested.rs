@@ -5,7 +5,7 @@ use eyrie_archive::config::Config;
 use eyrie_milvus_formats::local_storage::{STATISTICS_FAULT, STATISTICS_REMEDY};
 use eyrie_milvus_formats::{Catalog, Key, ReleaseFault, Roots};
 use eyrie_source::etcd::Source;
-use eyrie_text::{command, printable};
+use eyrie_text::{ArchiveFlags, command, printable};
 
 /// The only release of its line that was run.
 const TESTED_RELEASE_OF_3_0: &str = "3.0.0";
@@ -29,7 +29,7 @@ pub(super) async fn warn_of_parts(config: &Config, roots: &Roots) -> Result<Vec<
         format!(
             "Eyrie has not been tested with {}. Test a restore with your own Milvus: {drill}",
             parts.join(", or with "),
-            drill = command!("drill --milvus COMMAND")
+            drill = command!("drill --milvus COMMAND").on(ArchiveFlags::NONE)
         )
     });
     let is_local = config.milvus.as_ref().is_some_and(|milvus| milvus.objects_at().is_folder());

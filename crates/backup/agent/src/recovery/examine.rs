@@ -315,7 +315,7 @@ fn refuse_rejecting_store(error: &Error, signs: &SignsOfLife) -> Result<()> {
     }
 
     // in a rehearsal, the advice below would stop production
-    signs.check_no_follower(Some(error.cause.as_str()))?;
+    signs.check_no_follower(Some(error.cause.as_str())).map_err(super::refuse)?;
     Err(invalid(format!("etcd is running but cannot be read, so Milvus may be running too: {}", error.what())).advise(
         "correct the user, password or certificates in the section `source` of the configuration, or stop Milvus and \
          that etcd. Then run this command again",

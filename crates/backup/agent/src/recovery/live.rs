@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::findings::Warning;
 use eyrie_archive::config::Config;
+use eyrie_archive::findings::Warning;
 use eyrie_archive::key_space::KeySpace;
 use eyrie_archive::running_backup::is_backup_running;
 use eyrie_archive::{Archive, Error, ErrorKind, Result};
@@ -25,6 +25,7 @@ use eyrie_restore::whole::Shard;
 use eyrie_source::etcd::Source;
 use eyrie_source::milvus_bucket::{MilvusBucket, ROOT_DEFAULT};
 use eyrie_source::queue::{has_checkpoints, locate_queue};
+use eyrie_text::ArchiveFlags;
 use futures::TryStreamExt;
 
 use super::replaced;
@@ -250,7 +251,12 @@ pub(super) fn list_findings(config: &Config, catalog: &Catalog) -> Vec<Finding> 
 pub(super) fn find_wrong_rows(config: &Config, catalog: &Catalog) -> Option<Failure> {
     let is_other = |finding: &Finding| !matches!(finding, Finding::SourceLost { .. } | Finding::QueueGap { .. });
     let finding = list_findings(config, catalog).into_iter().find(is_other)?;
-    let advisor = Advisor { has_source: true, is_backup_running: is_backup_running(catalog), is_replica: false };
+    let advisor = Advisor {
+        flags: ArchiveFlags::NONE,
+        has_source: true,
+        is_backup_running: is_backup_running(catalog),
+        is_replica: false,
+    };
     Some(Failure { what: describe(&finding), next: advisor.advise(&finding) })
 }
 

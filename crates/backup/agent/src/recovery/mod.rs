@@ -48,3 +48,8 @@ pub use self::plain::{NeededRestore, PlainRecovery, complete_config, examine_pla
 pub use self::secrets::check_secrets;
 pub use self::target_check::check_target;
 pub use self::worker::{MemberTargets, Worker, to_failure};
+
+/// The refusal of a request, because of what the deployment shows.
+pub fn refuse(error: eyrie_deployment::Error) -> eyrie_archive::Error {
+    eyrie_archive::Error::wrap(eyrie_archive::ErrorKind::Request, error)
+}

@@ -113,15 +113,16 @@ pub async fn examine_plain(
         findings.signs_of_life.data_dir = find_data_dir(&state, archive).await;
     }
 
-    let (reason, preview, journal) = match host.plan(&findings, does_milvus_respond(config).await)? {
-        (Diagnosis::Restore(reason, preview), Some(journal)) => (reason, preview, journal),
-        (Diagnosis::Objects(lines), _) => return Ok(PlainRecovery::Heal(lines)),
-        (Diagnosis::Intact, _) => {
-            return Ok(PlainRecovery::Intact(findings.live.map_or(0, |live| live.collections.len())));
-        }
-        (Diagnosis::Restore(..), None) => return Err(invalid("the restore has no plan")),
-    };
-    let point = journal.require_point()?;
+    let (reason, preview, journal) =
+        match host.plan(&findings, does_milvus_respond(config).await).map_err(super::refuse)? {
+            (Diagnosis::Restore(reason, preview), Some(journal)) => (reason, preview, journal),
+            (Diagnosis::Objects(lines), _) => return Ok(PlainRecovery::Heal(lines)),
+            (Diagnosis::Intact, _) => {
+                return Ok(PlainRecovery::Intact(findings.live.map_or(0, |live| live.collections.len())));
+            }
+            (Diagnosis::Restore(..), None) => return Err(invalid("the restore has no plan")),
+        };
+    let point = journal.require_point().map_err(super::refuse)?;
     let clears_queue = journal.steps.iter().any(|step| matches!(step, Step::ClearQueue(_)));
 
     Ok(PlainRecovery::Restore(Box::new(NeededRestore {
@@ -243,7 +244,7 @@ mod tests {
     #[test]
     fn a_bucket_is_requested_only_for_an_archive_with_objects() {
         for has_objects in [false, true] {
-            let next = refuse_unknown_targets(has_objects).next_step();
+            let next = refuse_unknown_targets(has_objects).next_step(eyrie_text::ArchiveFlags::NONE);
             assert!(next.contains("restore --data-dir NEW"), "{next}");
             assert_eq!(next.contains("--to-bucket"), has_objects, "{next}");
         }

@@ -72,7 +72,7 @@ mod tests {
         for is_plain_rollback in [false, true] {
             let error = check_secrets(&config, &Identities::default(), is_plain_rollback).await.unwrap_err();
             let named = ["UNSET_ARCHIVE", "--identity", "UNSET_STORE", "UNSET_CONSOLE"]
-                .map(|word| error.next_step().contains(word));
+                .map(|word| error.next_step(eyrie_text::ArchiveFlags::NONE).contains(word));
             assert_eq!(named, [true, true, !is_plain_rollback, false], "{error}");
         }
     }

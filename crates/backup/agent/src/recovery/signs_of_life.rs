@@ -71,10 +71,10 @@ pub(super) async fn check_store_is_reached_or_lost(
     let signs = SignsOfLife { listener, follower: find_follower(config, &state, reporter).await?, data_dir: None };
     let warn_or_refuse = |checked: eyrie_deployment::Result<()>, is_harmless: bool| match checked {
         Err(doubt) if is_harmless => {
-            reporter.warn(doubt.cause());
+            reporter.warn(doubt.what());
             Ok(())
         }
-        checked => checked,
+        checked => checked.map_err(super::refuse),
     };
     // A Milvus that is known to run would lose its objects to the restored one.
     warn_or_refuse(signs.check_no_follower(failure.as_deref()), is_dry_run)?;

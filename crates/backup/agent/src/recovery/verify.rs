@@ -134,7 +134,7 @@ pub(super) async fn check_collections(
             "the rows cannot be checked without valid Milvus credentials ({}). A restored Milvus has the passwords \
              of its point in time. Pass a user of that time to `{init} --milvus-user`, or set `milvus.user` and \
              `milvus.password` in the agent's eyrie.yaml",
-            error.what,
+            error.what(),
             init = command_name!("init")
         )))),
         connected => connected.map(Ok).map_err(|error| AgentError::Milvus(error).context("Milvus does not respond")),

@@ -19,7 +19,7 @@ use eyrie_milvus_formats::row_bounds::Counting;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_restore::whole::{ClusterTarget, RestorePlan, Shard, probe_bucket};
-use eyrie_text::{plural, printable};
+use eyrie_text::{ArchiveFlags, plural, printable};
 use serde_json::{Value, json};
 
 use super::data_dir::has_store;
@@ -195,7 +195,7 @@ impl Worker {
             None => {
                 let store = LiveStore::read(&self.config, &self.order.root).await?;
                 let (collections, doubts) = store.collections_and_doubts();
-                let mut warnings = Findings::default();
+                let mut warnings = eyrie_restore::render::Findings::default();
                 warnings.extend(doubts);
                 verified.failed.extend(warnings.lines());
                 collections
@@ -289,7 +289,7 @@ impl Worker {
 
 /// An error in the reply of a worker.
 pub fn to_failure(error: &Error) -> Failure {
-    Failure { what: error.what(), next: error.next_step() }
+    Failure { what: error.what(), next: error.next_step(ArchiveFlags::NONE) }
 }
 
 pub(super) fn invalid(cause: impl Into<String>) -> Error {

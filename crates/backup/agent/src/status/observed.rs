@@ -68,7 +68,7 @@ impl Status {
         let has_agent = self.state().phase != Phase::Absent;
         let mut observed = self.observed();
         if observed.facts.is_archive_checked || !has_agent {
-            observed.facts.archive_failure.get_or_insert(Finding::ArchiveUnreadable(why));
+            observed.facts.archive_failure.get_or_insert(Finding::ArchiveUnreadable(why, None));
         }
     }
 

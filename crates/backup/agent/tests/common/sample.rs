@@ -48,7 +48,8 @@ pub(crate) fn entry(
 
 /// An in-memory bucket with short pauses between retries.
 pub(crate) fn hasty() -> Bucket {
-    let retry = RetryConfig { attempts: 4, total_secs: 60, pause_first_millis: 1, pause_max_millis: 2 };
+    let retry =
+        RetryConfig { attempts: 4, total_secs: 60, pause_first_millis: 1, pause_max_millis: 2, is_patient: false };
     let url = BucketUrl::parse("memory:").unwrap();
     Bucket::open(&BucketConfig { retry, timeout_secs: 1, parallel: 4, ..BucketConfig::new(url) }).unwrap()
 }

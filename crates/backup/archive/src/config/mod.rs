@@ -3,6 +3,7 @@
 //! Parsed once and validated at start. `example.yaml` beside this file shows the usual keys.
 
 mod agent;
+mod caller;
 mod milvus;
 mod replica;
 mod schedule;
@@ -13,12 +14,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use eyrie_catalog::{Catalog, Policy};
-use eyrie_milvus_logical::scheduled::LogicalSection;
+use eyrie_milvus_formats::logical::LogicalSection;
 use eyrie_object_storage::bucket::{BucketConfig, SecretSource};
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
 pub use self::agent::{AgentSection, ConsoleSection, Target};
+pub use self::caller::Caller;
 pub use self::milvus::{MilvusSection, QueueConfig};
 pub use self::replica::ReplicaSection;
 pub use self::schedule::{When, Zone};
@@ -68,6 +70,9 @@ pub struct Config {
     /// Directory for local state; default: `$STATE_DIRECTORY`, or `~/.local/state/eyrie`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<PathBuf>,
+    /// Not a setting.
+    #[serde(skip)]
+    pub caller: Caller,
 }
 
 /// The source of the metadata.
@@ -211,7 +216,7 @@ impl Config {
         self.retention.iter().try_for_each(Policy::check)?;
         self.check_replicas()?;
         if let Some(logical) = &self.logical {
-            logical.check().map_err(|error| invalid(error.what))?;
+            logical.check().map_err(invalid)?;
         } else if !self.agent.logical.is_never() {
             return Err(invalid("`agent.logical` is a schedule, but the section `logical` is missing"));
         }

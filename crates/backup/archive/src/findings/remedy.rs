@@ -2,17 +2,17 @@
 
 use eyrie_catalog::{MissingData, Revision, UnixMillis};
 use eyrie_milvus_queues::QueueConfig;
-use eyrie_text::{Advice, advice, command};
+use eyrie_text::{Advice, Remedial, advice, command};
 
 use crate::point::RequestedPoint;
 
 /// The ways out of an error.
 #[derive(Debug, Clone)]
 pub enum Remedy {
-    /// A step without a command of the backup.
-    Step(String),
-    /// A sentence with commands, for which there is no other variant.
-    Commands(Advice),
+    /// A step for which there is no other variant.
+    Step(Advice),
+    /// Words for one command line, with its flags. They are never stored.
+    Worded(String),
     /// Find the damage.
     Verify,
     /// Rebuild the object index.
@@ -93,22 +93,14 @@ pub enum Remedy {
     /// Let an undo generate keys; or, if Milvus can do that, let it accept the old ones.
     AllowNewKeys { may_keep_keys: bool },
     /// Run an undo again after doing this.
-    RepeatUndo(String),
+    RepeatUndo(Advice),
 }
 
-impl Remedy {
-    /// The remedy's words; `None` if they depend on the request, which only a `Renderer` knows.
-    pub fn words(&self) -> Option<String> {
-        self.advice().map(|advice| advice.to_string())
-    }
-
-    /// Like `words`, but with its commands as values.
-    pub fn advice(&self) -> Option<Advice> {
+impl Remedial for Remedy {
+    fn to_advice(&self) -> Option<Advice> {
         Some(match self {
-            Self::Step(step) | Self::EmptyQueue { advice: step } | Self::RepeatUndo(step) => {
-                advice!("{}", step.clone())
-            }
-            Self::Commands(advice) => advice.clone(),
+            Self::Step(step) | Self::RepeatUndo(step) => step.clone(),
+            Self::Worded(advice) | Self::EmptyQueue { advice } => advice.as_str().into(),
             Self::Verify => advice!("run `{}`", command!("verify")),
             Self::RepairIndex => advice!("run `{}`", command!("verify --repair")),
             Self::RepairData => advice!("run `{}`", command!("verify --read-data --repair")),
@@ -123,19 +115,19 @@ impl Remedy {
 
 impl From<&str> for Remedy {
     fn from(step: &str) -> Self {
-        Self::Step(step.to_owned())
+        Self::Step(step.into())
     }
 }
 
 impl From<String> for Remedy {
     fn from(step: String) -> Self {
-        Self::Step(step)
+        Self::Step(step.into())
     }
 }
 
 impl From<Advice> for Remedy {
     fn from(advice: Advice) -> Self {
-        Self::Commands(advice)
+        Self::Step(advice)
     }
 }
 

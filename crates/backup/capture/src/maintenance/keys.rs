@@ -125,7 +125,7 @@ pub(crate) async fn check_recipients(
         reporter.warn(format!(
             "{key} is not in `recipients`, but can read this backup through a key ring. Add the key to `recipients`, \
              or run `{keys}`",
-            keys = command!("keys remove {}", key)
+            keys = command!("keys remove {}", key).on(reporter.flags())
         ));
     }
     Ok(())

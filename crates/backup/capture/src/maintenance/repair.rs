@@ -57,11 +57,14 @@ pub async fn index(archive: &Archive, from: Option<&Bucket>, reporter: &Reporter
 
         match requests::route(archive, &Request::RecordIndex(Box::new(rebuilt.clone()))).await? {
             Route::Served(is_recorded) if is_recorded == true => {
-                rebuilt.description().into_iter().for_each(|text| reporter.report(Event::failed("index", text)));
+                rebuilt
+                    .description(&archive.flags)
+                    .into_iter()
+                    .for_each(|text| reporter.report(Event::failed("index", text)));
                 return Ok(());
             }
             Route::Direct(mut writer) if !rebuilt.is_outdated(writer.catalog()) => {
-                let outcome = rebuilt.record(&mut writer, reporter).await;
+                let outcome = rebuilt.record(&mut writer, &reporter.clone().with_flags(&archive.flags)).await;
                 if let Some(outcome) = Attempts::default().finish(&mut writer, outcome) {
                     return outcome;
                 }

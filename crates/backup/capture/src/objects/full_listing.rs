@@ -84,7 +84,7 @@ impl Mirror {
                 plural(*count, "object"),
                 byte_size(*len),
             );
-            self.messages.push(("milvus-release", message));
+            self.messages.push(("milvus-release", message.into()));
         }
         self.full_listings.is_reported |= report.is_some();
         self.report_elsewhere();
@@ -106,7 +106,7 @@ impl Mirror {
             plural(count, "object"),
             byte_size(len),
         );
-        self.messages.push(("objects", message));
+        self.messages.push(("objects", message.into()));
     }
 }
 

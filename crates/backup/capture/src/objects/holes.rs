@@ -4,7 +4,7 @@ use eyrie_archive::unguarded::catalog::Writer;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_catalog::record::{HoleCause, HoleFound, HoleHealed};
 use eyrie_catalog::{Catalog, MissingData, RecordBody, Seq};
-use eyrie_text::command;
+use eyrie_text::{Advice, advice, command};
 
 use super::{Mirror, misplaced};
 
@@ -64,16 +64,18 @@ impl Mirror {
     }
 }
 
-fn describe(hole: &HoleFound) -> String {
+fn describe(hole: &HoleFound) -> Advice {
     let revisions = match hole.to {
         Some(to) if to == hole.from => format!("revision {to}"),
         Some(to) => format!("revisions {} to {to}", hole.from),
         None => format!("revisions {} and later", hole.from),
     };
     let missing = MissingData::of_holes(&[(Seq::FIRST, hole)]).map(|missing| missing.to_string()).unwrap_or_default();
-    format!(
-        "{revisions} cannot be restored with all objects: {missing}. To list restorable revisions: {list}",
-        list = command!("list")
+    advice!(
+        "{} cannot be restored with all objects: {}. To list restorable revisions: {}",
+        revisions,
+        missing,
+        command!("list")
     )
 }
 

@@ -62,12 +62,12 @@ pub(crate) async fn check_again(
     for lost in &all {
         let error = lost.error(milvus, kept);
         let what = error.what();
-        let next = error.next_step();
+        let next = error.next_step(reporter.flags());
         if lost.archived {
             reporter.warn(format!(
                 "{what}. The archive has these objects. If Milvus's bucket was lost, stop Milvus, then run: {restore}. \
                  Otherwise: {next}",
-                restore = command!("restore --objects-only --into-existing")
+                restore = command!("restore --objects-only --into-existing").on(reporter.flags())
             ));
         } else if all.iter().filter(|lost| !lost.archived).count() == kept.len() && (ends || changed) {
             return Err(error);

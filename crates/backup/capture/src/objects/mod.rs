@@ -36,6 +36,7 @@ use eyrie_object_storage::bucket::{Bucket, Purpose};
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_paged::PagedSet;
 use eyrie_source::milvus_bucket::MilvusBucket;
+use eyrie_text::Advice;
 use futures::TryStreamExt;
 use futures::future::OptionFuture;
 use tokio::task::{JoinError, JoinSet};
@@ -89,7 +90,7 @@ pub struct Mirror {
     /// Milvus instances without object backup that were already reported.
     others: BTreeSet<String>,
     /// Messages not reported yet: a machine-readable name and a text.
-    messages: Vec<(&'static str, String)>,
+    messages: Vec<(&'static str, Advice)>,
     full_listings: FullListings,
     /// Why no object was found, once determined.
     why_none: Option<String>,
@@ -155,7 +156,7 @@ impl Mirror {
     }
 
     /// Returns the messages since the last call.
-    pub(crate) fn take_messages(&mut self) -> Vec<(&'static str, String)> {
+    pub(crate) fn take_messages(&mut self) -> Vec<(&'static str, Advice)> {
         std::mem::take(&mut self.messages)
     }
 
@@ -355,7 +356,7 @@ impl Mirror {
                 if let Err(error) = &paths {
                     let what = "every object is read and compared, because it is unknown which objects were \
                                 written during the gap";
-                    self.messages.push(("objects", error.clone().context(what).to_string()));
+                    self.messages.push(("objects", error.clone().context(what).to_string().into()));
                 }
                 self.tracker.compare_modified(paths.as_ref().ok());
             }

@@ -72,7 +72,7 @@ impl Mirror {
             let effect = "The backup continues, but needs about 1 kB of memory for each object";
             self.messages.push((
                 "objects",
-                format!("{cause}. {effect}. Next: set `source.temp-dir` to a directory with free space"),
+                format!("{cause}. {effect}. Next: set `source.temp-dir` to a directory with free space").into(),
             ));
         }
         self.has_table_trouble = trouble.is_some();

@@ -32,6 +32,7 @@ use eyrie_milvus_formats::{QueueKind, Roots};
 use eyrie_milvus_queues::{QueueConfig, QueueReader};
 use eyrie_source::etcd::Source;
 use eyrie_source::queue::{Followed, LogState, Round};
+use eyrie_text::ArchiveFlags;
 use tokio::sync::{mpsc, watch};
 
 use self::channels::{EarlierLogs, find_read_id, list_ends};
@@ -352,7 +353,11 @@ impl Follower {
                 self.located.clear();
                 let patience =
                     if error.kind == ErrorKind::SourceUnavailable { ROWS_FAILING_MAX } else { Duration::ZERO };
-                self.report_lasting_failure(format!("{}; {}", error.what(), error.next_step()), patience).await?;
+                self.report_lasting_failure(
+                    format!("{}; {}", error.what(), error.next_step(ArchiveFlags::NONE)),
+                    patience,
+                )
+                .await?;
             }
         }
 
@@ -421,7 +426,6 @@ impl Follower {
 
     /// Reports a failure once it has lasted so long. A queue that Milvus has left is given up.
     async fn report_lasting_failure(&mut self, cause: String, patience: Duration) -> Result<()> {
-        let cause = eyrie_text::remove_typed_flags(&cause);
         let age = self.failing_since.get_or_insert_with(Instant::now).elapsed();
         if age >= ROWS_FAILING_MAX
             && let Some(cause) = self.describe_abandoned_queue()

@@ -7,6 +7,7 @@ use eyrie_archive::progress::Event;
 use eyrie_catalog::RecordBody;
 use eyrie_catalog::record::{Branch, FullTaken, Source, TimelineBegan};
 use eyrie_source::receipt::RestoreReceipt;
+use eyrie_text::Explain;
 use tokio::task::JoinHandle;
 
 use super::begin::OTHER_MILVUS;
@@ -92,8 +93,11 @@ impl Run<'_> {
             }
             Err(error) if self.goal.is_some() => Err(error),
             Err(error) => {
-                let message =
-                    format!("the full snapshot failed; retrying in {} s: {error}", FULL_RETRY_AFTER.as_secs());
+                let message = format!(
+                    "the full snapshot failed; retrying in {} s: {}",
+                    FULL_RETRY_AFTER.as_secs(),
+                    error.explain(self.backup.reporter.flags())
+                );
                 self.backup.reporter.report(Event::failed("full", message));
                 self.full_failed_at = Some(Instant::now());
                 Ok(())

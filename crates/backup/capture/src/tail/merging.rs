@@ -18,6 +18,7 @@ use eyrie_catalog::record::{Segment as SegmentRecord, TailMerged};
 use eyrie_catalog::{Catalog, RecordBody, TimelineId};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::{Identities, Recipients};
+use eyrie_text::Explain;
 use tokio::task::JoinSet;
 
 use super::begin::available_identities;
@@ -186,7 +187,10 @@ impl Run<'_> {
             Ok(Merged::Tail(..)) => Ok(()),
             Err(error) => {
                 self.merges.failed_at = Some(Instant::now());
-                self.backup.reporter.warn(format!("cannot merge small archive files; will retry: {error}"));
+                self.backup.reporter.warn(format!(
+                    "cannot merge small archive files; will retry: {}",
+                    error.explain(self.backup.reporter.flags())
+                ));
                 Ok(())
             }
         };
@@ -210,7 +214,7 @@ impl Run<'_> {
             self.merges.incomplete_since.get_or_insert_with(Instant::now);
         }
         if let Some(mirror) = &mut self.mirror
-            && rebuilt.description().is_some()
+            && rebuilt.description(self.backup.reporter.flags()).is_some()
         {
             mirror.tracker().release_assumed_uses();
         }

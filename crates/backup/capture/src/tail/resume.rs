@@ -8,6 +8,7 @@ use async_recursion::async_recursion as boxed;
 use eyrie_archive::Result;
 use eyrie_archive::progress::{Event, Reporter};
 use eyrie_archive::unguarded::catalog::OpenOptions;
+use eyrie_text::Explain;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
@@ -48,7 +49,11 @@ pub async fn follow(backup: BackupJob, mut options: OpenOptions, stop: BoxFuture
         let (Some(pause), None) = (pause, stop.clone().now_or_never()) else { return Err(error) };
         // don't displace a newer writer, and don't recreate an archive that disappeared
         options = OpenOptions { take_over: false, accept_damage: false, must_exist: true, ..options };
-        reporter.warn(format!("continuous backup failed; restarting in {} s: {error}", pause.as_secs()));
+        reporter.warn(format!(
+            "continuous backup failed; restarting in {} s: {}",
+            pause.as_secs(),
+            error.explain(reporter.flags())
+        ));
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
             () = stop.clone() => return Ok(total),

@@ -10,6 +10,7 @@ use eyrie_catalog::record::{RowStop, RowsCut, RowsMerged, RowsStopped};
 use eyrie_catalog::{RecordBody, Revision, UnixMillis};
 use eyrie_milvus_formats::wal::GrowingSegments;
 use eyrie_source::queue::Followed;
+use eyrie_text::Explain;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
@@ -138,7 +139,10 @@ impl Run<'_> {
             },
             RowNews::Merged(Err(error)) => {
                 self.rows.next_merge_at = Some(Instant::now() + MERGE_RETRY_AFTER);
-                self.backup.reporter.warn(format!("cannot merge small files of the row log; will retry: {error}"));
+                self.backup.reporter.warn(format!(
+                    "cannot merge small files of the row log; will retry: {}",
+                    error.explain(self.backup.reporter.flags())
+                ));
                 Ok(())
             }
         }

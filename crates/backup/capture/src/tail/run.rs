@@ -271,7 +271,7 @@ impl Run<'_> {
                 self.backup.reporter.report(Event::Objects(mirror.count()));
             }
             for (what, message) in mirror.take_messages() {
-                self.backup.reporter.report(Event::failed(what, message));
+                self.backup.reporter.report(Event::failed(what, message.on(self.backup.reporter.flags())));
             }
             if self.goal.is_some() {
                 mirror.give_up_after(COPY_FAILURES_MAX)?;

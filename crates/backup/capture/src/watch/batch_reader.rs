@@ -152,10 +152,9 @@ impl WatchTask {
         };
         while !history_watches.are_full() {
             let response = timeout(ASK_LIMIT, stream.responses.message()).await;
-            let response =
-                response.map_err(|_| CallError::Broken("the server did not send its history in time".into()))?;
+            let response = response.map_err(|_| CallError::broken("the server did not send its history in time"))?;
             let Some(response) = response.map_err(CallError::from)? else {
-                return Err(CallError::Broken("the server ended the watch".into()).into());
+                return Err(CallError::broken("the server ended the watch").into());
             };
             let id = response.watch_id;
             // a watch that the server cancelled, or failed to create

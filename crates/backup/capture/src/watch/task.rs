@@ -144,7 +144,7 @@ impl Open {
             match response {
                 Ok(Some(response)) => responses.push(response),
                 Ok(None) => {
-                    return (responses, Some(CallError::Broken("the server ended the watch".into()).into()));
+                    return (responses, Some(CallError::broken("the server ended the watch").into()));
                 }
                 Err(status) => return (responses, Some(CallError::from(status).into())),
             }
@@ -259,7 +259,7 @@ impl WatchTask {
         loop {
             let Ok(response) = timeout(PROGRESS_EVERY, open.stream.responses.message()).await else {
                 if quiet_since.elapsed() > WATCH_SILENCE_MAX {
-                    return Err(CallError::Broken("the watch stopped responding".into()).into());
+                    return Err(CallError::broken("the watch stopped responding").into());
                 }
                 let progress = RequestUnion::ProgressRequest(WatchProgressRequest {});
                 let _ = open.stream.ask.try_send(WatchRequest { request_union: Some(progress) });
@@ -310,7 +310,7 @@ impl WatchTask {
         if response.cancel_reason.contains("permission denied") {
             return CallError::Status(Status::permission_denied(response.cancel_reason)).into();
         }
-        CallError::Broken(format!("the watch was cancelled: {}", response.cancel_reason)).into()
+        CallError::broken(format!("the watch was cancelled: {}", response.cancel_reason)).into()
     }
 
     async fn assemble(
@@ -387,7 +387,7 @@ impl WatchTask {
         {
             return end;
         }
-        CallError::Broken(format!("the member has not sent revision {last} in time")).into()
+        CallError::broken(format!("the member has not sent revision {last} in time")).into()
     }
 
     /// Verifies before a watch is created that the cluster is the same and has the last revision.

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use eyrie_text::plural;
+use eyrie_text::{Advice, plural};
 use serde::Serialize;
 
 use super::{Answer, Judge, Question};
@@ -19,8 +19,8 @@ use crate::verdict::Verdict;
 pub enum Finding {
     /// The archive's catalog is gone, with the error that shows it.
     ArchiveEmptied(String),
-    /// The archive's storage has failed with this error, or does not respond.
-    ArchiveUnreadable(String),
+    /// The archive's storage has failed with this error, or does not respond. The error may have advice.
+    ArchiveUnreadable(String, Option<Advice>),
     /// Records or checkpoints that a restore reads are damaged.
     CatalogDamaged(Damage),
     /// Files of the archive are damaged or missing.
@@ -218,7 +218,7 @@ impl Finding {
         use Question::{History, Milvus, Restore};
         match self {
             Self::ArchiveEmptied(_) => &[(Restore, No), (History, No)],
-            Self::ArchiveUnreadable(_) | Self::FilesUnchecked(_) => &[(Restore, Unknown), (History, Unknown)],
+            Self::ArchiveUnreadable(..) | Self::FilesUnchecked(_) => &[(Restore, Unknown), (History, Unknown)],
             // a restore reads the records instead
             Self::CatalogDamaged(damage) if damage.is_of_checkpoint() => &[(History, No)],
             Self::CatalogDamaged(_) | Self::FilesDamaged(DamagedFiles { affects_newest: true, .. }) => {
@@ -271,7 +271,7 @@ impl Finding {
     /// What it is about.
     pub fn subject(&self) -> Subject {
         match self {
-            Self::ArchiveEmptied(_) | Self::ArchiveUnreadable(_) | Self::CatalogDamaged(_) => Subject::Archive,
+            Self::ArchiveEmptied(_) | Self::ArchiveUnreadable(..) | Self::CatalogDamaged(_) => Subject::Archive,
             Self::FilesDamaged(_) | Self::FilesUnchecked(_) => Subject::Files,
             Self::KeyUnknown => Subject::Keys,
             Self::DrillFailed(drill) if !drill.what.is_of_newest() => Subject::Point { revision: drill.what.revision },
@@ -332,7 +332,7 @@ impl Finding {
 
     /// Whether the catalog could not be read because of it.
     pub(super) fn hides_archive(&self) -> bool {
-        matches!(self, Self::ArchiveEmptied(_) | Self::ArchiveUnreadable(_))
+        matches!(self, Self::ArchiveEmptied(_) | Self::ArchiveUnreadable(..))
     }
 
     /// The check of an ended row log adds to [`Finding::QueueGap`] only when it has found missing writes.

@@ -206,13 +206,13 @@ impl Catalog {
         let line = self.timelines.get_mut(&closed.timeline).ok_or("its timeline does not exist")?;
         match &closed.summary {
             HistorySummary::Tail(_) => {
-                let pieces: Vec<TailPiece> = codec::decode_state(content).map_err(|error| error.what)?;
+                let pieces: Vec<TailPiece> = codec::decode_state(content).map_err(|error| error.what())?;
                 self.names.extend(pieces.iter().map(|piece| piece.segment.stored.path.clone()));
                 // the first one replaces the summary
                 line.tail.extend(pieces.into_iter().map(|piece| (piece.segment.first, piece)));
             }
             HistorySummary::Rows { log, file } => {
-                let files: Vec<RowLogFile> = codec::decode_state(content).map_err(|error| error.what)?;
+                let files: Vec<RowLogFile> = codec::decode_state(content).map_err(|error| error.what())?;
                 let log = line.rows.logs.iter_mut().find(|one| one.start.began_ms == *log);
                 let log = log.ok_or("its row log does not exist")?;
                 self.names.extend(files.iter().map(|one| one.file.stored.path.clone()));

@@ -49,7 +49,7 @@ impl Catalog {
                 damage.extend(reading.damage);
                 same
             }
-            Err(Error { kind: ErrorKind::NoBeginning, damage: found, .. }) => {
+            Err(Error { kind: ErrorKind::NoBeginning, details: found, .. }) => {
                 damage.extend(found);
                 true
             }

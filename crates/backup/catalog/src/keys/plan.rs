@@ -1,6 +1,6 @@
 //! Plans the addition and the removal of recipients.
 
-use eyrie_text::{command, command_name};
+use eyrie_text::{advice, command, command_name};
 
 use super::{Exposure, KeyRing, KeyState};
 use crate::{Catalog, Error, ErrorKind};
@@ -50,7 +50,7 @@ impl Catalog {
         }
         if recipients.is_empty() {
             return Err(refused("no recipient would be left")
-                .advise(format!("replace the key with `{}`", command!("keys rotate"))));
+                .advise(advice!("replace the key with `{}`", command!("keys rotate"))));
         }
 
         let holds = self.select_ring_keys(keys, request, &recipients)?;
@@ -59,7 +59,7 @@ impl Catalog {
             let cause =
                 format!("{removed} could still read new files: a key ring gives it the private key of {recipient}");
             let rotate = command!("keys rotate --from {} --from {} --to NEW --identity FILE", removed, recipient);
-            return Err(refused(cause).advise(format!("replace that key too: `{rotate}`")));
+            return Err(refused(cause).advise(advice!("replace that key too: `{}`", rotate)));
         }
 
         let in_use = if request.is_backup_running { after.find_exposure(&self.sealed_to) } else { None };
@@ -86,7 +86,7 @@ impl Catalog {
         let named = self.named_keys(keys);
         match request.remove.iter().find(|key| !named.contains(key) && !request.configured.contains(key)) {
             Some(key) => Err(refused(format!("{key} is not a key of this archive"))
-                .advise(format!("run `{}` to see the archive's keys", command!("keys list")))),
+                .advise(advice!("run `{}` to see the archive's keys", command!("keys list")))),
             None => Ok(()),
         }
     }

@@ -123,6 +123,9 @@ pub struct DrillScope {
     /// Whether the rows of a collection stayed unknown, because the drill did not understand something.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_doubt: bool,
+    /// What to do about a failure.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub advice: Option<eyrie_text::Advice>,
 }
 
 /// A check that a drill makes only on request.

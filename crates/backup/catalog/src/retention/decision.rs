@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use eyrie_text::command;
+use eyrie_text::{ProposedCommand, command};
 use serde::{Deserialize, Serialize};
 
 use super::Period;
@@ -95,6 +95,13 @@ pub enum DeleteReason {
     RowsFlushed,
 }
 
+impl KeepReason {
+    /// The command after which this reason no longer holds.
+    pub fn command(self) -> Option<ProposedCommand> {
+        matches!(self, Self::NothingVerified | Self::NoneVerifiedSince).then(|| command!("verify --sample 5%"))
+    }
+}
+
 impl fmt::Display for KeepReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -104,12 +111,8 @@ impl fmt::Display for KeepReason {
             }
             Self::Held => f.write_str("needed for a hold, or by a running command"),
             Self::Newest => f.write_str("part of the newest snapshot chain"),
-            Self::NothingVerified => {
-                write!(f, "no snapshot chain is verified yet; run: {}", command!("verify --sample 5%"))
-            }
-            Self::NoneVerifiedSince => {
-                write!(f, "no newer snapshot chain is verified; run: {}", command!("verify --sample 5%"))
-            }
+            Self::NothingVerified => f.write_str("no snapshot chain is verified yet"),
+            Self::NoneVerifiedSince => f.write_str("no newer snapshot chain is verified"),
             Self::BeforeLoss => f.write_str(
                 "the source has lost most of its data since then; if that was intended, set keep-before-loss: false",
             ),

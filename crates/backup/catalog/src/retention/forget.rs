@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_text::{command, command_name};
+use eyrie_text::{advice, command, command_name};
 use serde::Serialize;
 
 use super::plan::joined;
@@ -74,12 +74,12 @@ pub fn check_forget(catalog: &Catalog, expired: &Expired) -> Result<(), Error> {
     let (what, next) = if reasons.iter().any(|why| *why != KeepReason::Held) || catalog.deletes_last_chain(expired) {
         (
             "the newest point in time, or the newest verified point in time, needs these files",
-            "take a new full snapshot and verify it with --sample 5%, then run this command again".to_owned(),
+            "take a new full snapshot and verify it with --sample 5%, then run this command again".into(),
         )
     } else if !reasons.is_empty() {
         (
             "a hold or a running command needs these files",
-            format!(
+            advice!(
                 "release the hold, or wait for the command; `{}` shows the holds. A command that was killed keeps its \
                  files for up to an hour",
                 command!("list")

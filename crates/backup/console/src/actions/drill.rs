@@ -111,5 +111,6 @@ fn summarize(report: &DrillReport, not_recorded: Option<Error>) -> Outcome {
     };
 
     let not_recorded = not_recorded.map(|error| format!("The result was not recorded: {error}"));
-    Outcome::new(state, [headline].into_iter().chain(not_recorded)).with_warnings(&report.warnings.lines())
+    let next = report.next.as_ref().map(|next| format!("Next: {next}."));
+    Outcome::new(state, [headline].into_iter().chain(next).chain(not_recorded)).with_warnings(&report.warnings.lines())
 }

@@ -8,7 +8,7 @@ use eyrie_archive::wording::plural;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_restore::heal::{self, HealRequest};
-use eyrie_text::command;
+use eyrie_text::{ArchiveFlags, command};
 
 use super::ledger::{Outcome, RunState};
 use super::{ActionKind, ActionPlan, ActionRequest, PreparedAction, hash_of};
@@ -67,7 +67,7 @@ fn shorten(mut lines: Vec<String>) -> Vec<String> {
         let note = format!(
             "… and {}; `{heal}` prints all lines.",
             plural(left_out.len() as u64, "more line"),
-            heal = command!("heal --dry-run")
+            heal = command!("heal --dry-run").on(ArchiveFlags::NONE)
         );
         lines.splice(left_out, [note]);
     }

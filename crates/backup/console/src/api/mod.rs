@@ -24,7 +24,7 @@ use eyrie_archive::point_in_time::parse_at;
 use eyrie_archive::{Error, ErrorKind};
 use eyrie_catalog::{PointInTime, TimelineId};
 use eyrie_object_storage as storage;
-use eyrie_text::{printable, safe_text};
+use eyrie_text::{ArchiveFlags, printable, safe_text};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -203,7 +203,7 @@ impl Problem {
 
     /// The problem of an error whose advice is for this request, not for a page that only reads.
     fn with_own_advice(error: Error) -> Self {
-        let next = safe_text(&error.next_step());
+        let next = safe_text(&error.next_step(ArchiveFlags::NONE));
         Self { next, ..error.into() }
     }
 
@@ -214,7 +214,7 @@ impl Problem {
 
 impl From<Error> for Problem {
     fn from(error: Error) -> Self {
-        let own = error.next_step();
+        let own = error.next_step(ArchiveFlags::NONE);
         let (status, next) = match error.kind {
             ErrorKind::Request => (StatusCode::BAD_REQUEST, own.as_str()),
             ErrorKind::NotRestorable => (StatusCode::NOT_FOUND, "choose another point in time"),

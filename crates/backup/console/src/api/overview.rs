@@ -11,6 +11,7 @@ use eyrie_archive::running_backup::is_backup_running;
 use eyrie_basics::UnixMillis;
 use eyrie_catalog::assessment::Finding;
 use eyrie_catalog::{Catalog, KeysNeeded};
+use eyrie_text::ArchiveFlags;
 use serde_json::{Value, json};
 
 use super::{Call, Json};
@@ -164,7 +165,7 @@ fn summarize(shared: &Shared, catalog: Option<&Catalog>, health: &Health, silenc
         obstacles: Vec::new(),
         shared_place: shared.shared_place,
         releases: shared.monitor.status.now().milvus_releases,
-        advisor: Advisor { has_source: true, is_backup_running: is_running, is_replica },
+        advisor: Advisor { flags: ArchiveFlags::NONE, has_source: true, is_backup_running: is_running, is_replica },
     })
 }
 

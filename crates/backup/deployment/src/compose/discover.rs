@@ -9,8 +9,9 @@ use super::service::unescape;
 use super::{AGENT_FILE, Compose, Project, Service, mounts};
 use crate::init::{AgentFolder, Record};
 use crate::json::{fields, items, remove_fields, text};
-use crate::settings::{FILES, Layers, Mode, Overrides, Storage, find_role, read_file, version_of_image};
+use crate::settings::{find_role, version_of_image};
 use crate::{AGENT_NAME, Error, ErrorKind, Result};
+use eyrie_milvus_settings::{FILES, Layers, Mode, Overrides, Storage, read_file};
 
 const CONFIG: [&str; 3] = ["config", "--format", "json"];
 
@@ -43,7 +44,7 @@ pub(super) fn read_by_files(compose: &Compose, project: &Project) -> Result<Opti
 }
 
 fn read_if_present(path: &Path) -> Result<Option<String>> {
-    path.is_file().then(|| read_file(path)).transpose()
+    Ok(path.is_file().then(|| read_file(path)).transpose()?)
 }
 
 /// The container as a project, with the agent that was installed beside it.

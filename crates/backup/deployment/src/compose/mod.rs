@@ -23,7 +23,7 @@ pub(crate) use service::Service;
 pub use site::ComposeSite;
 
 use crate::init::Record;
-use crate::settings::MilvusSettings;
+use eyrie_milvus_settings::MilvusSettings;
 
 /// The file with the agent's service, beside the user's Compose file.
 pub(crate) const AGENT_FILE: &str = "eyrie-compose.yaml";

@@ -12,9 +12,9 @@ use super::{Compose, discover};
 use crate::file::write_atomically;
 use crate::init::AgentFolder;
 use crate::relay::{COMMAND_FOLDER, Needs};
-use crate::settings::{Overrides, Storage};
 use crate::tool::Attached;
 use crate::{AGENT_NAME, Error, ErrorKind, Result, Tool};
+use eyrie_milvus_settings::{Overrides, Storage};
 
 /// The service that runs a command. Only a file in the agent's folder defines it.
 const COMMAND_SERVICE: &str = "eyrie-command";

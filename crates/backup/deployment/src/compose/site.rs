@@ -18,8 +18,8 @@ use crate::recover::{
     Access, Counts, Heartbeat, Journal, Layout, Neighbor, Part, Progress, ProgressLine, QueueLayout, Replicas, Site,
     StoreLayout, StoreProcess, cluster_of,
 };
-use crate::settings::{Overrides, Queue};
 use crate::{Error, ErrorKind, Result};
+use eyrie_milvus_settings::{Overrides, Queue};
 
 const JOURNAL_FILE: &str = "eyrie-recovery.json";
 const WORKER_SERVICE: &str = "eyrie-recover";

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::container::Container;
 use super::*;
-use crate::settings::{BucketAccess, Storage};
+use eyrie_milvus_settings::{BucketAccess, Storage};
 
 fn read_project(config: &Value, containers: &[Container]) -> crate::Result<Project> {
     project_of(config, containers, Record::default(), |_| Ok(None))

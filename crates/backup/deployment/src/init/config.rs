@@ -7,7 +7,7 @@ use yaml_serde::{Mapping, Value};
 
 use super::milvus::SERVER_CERTIFICATES;
 use super::{AgentFiles, Layout, Milvus, Secrets, parse_config, to_yaml};
-use crate::settings::{
+use eyrie_milvus_settings::{
     Bucket, BucketAccess, Kafka, Login, MilvusSettings, Pulsar, PulsarLogin, Queue, Secret, Storage, TlsFiles,
 };
 

@@ -17,8 +17,8 @@ use super::milvus::MilvusFiles;
 use super::{AgentFiles, AgentFolder, AgentState, Choices, Layout, Milvus, Record, Site, parse_config};
 use crate::limits::{AGENT_LOG_LINES, AGENT_STOP_LIMIT};
 use crate::recover::wait_until;
-use crate::settings::{Mode, read_layers};
 use crate::{Error, Output, Result, Tool};
+use eyrie_milvus_settings::{Mode, read_layers};
 
 const LOG: &str = "agent.log";
 /// The agent's default port, and those for further agents of one machine.

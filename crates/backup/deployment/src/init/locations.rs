@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use yaml_serde::Value;
 
 use super::{Record, config, parse_config};
-use crate::settings::MilvusSettings;
 use crate::{Error, Result};
+use eyrie_milvus_settings::MilvusSettings;
 
 /// The settings of `eyrie.yaml` that say where Milvus has its data.
 const KEYS: [&str; 9] = [
@@ -197,7 +197,7 @@ fn simplify(location: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::{Layers, Mode};
+    use eyrie_milvus_settings::{Layers, Mode};
 
     fn check(milvus: &str, agent: &str) -> Result<(), String> {
         let mut layers = Layers::default();

@@ -11,8 +11,8 @@ use super::{AgentFiles, AgentState, CONTAINER_STATE, Choices, Milvus, to_yaml};
 use crate::json::{fields, items, list_distinct, text};
 use crate::kubernetes::{Mount, Objects, Release, Workload, draft_job, read_agent_secrets};
 use crate::limits::CHECK_POD_LIFE_SECS;
-use crate::settings::Storage;
 use crate::{AGENT_CONFIG, AGENT_LABEL, AGENT_NAME, Error, Result};
+use eyrie_milvus_settings::Storage;
 
 /// The folder of the agent's secrets.
 pub(super) const SECRETS: &str = "/etc/eyrie-secrets";

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use super::{Choices, Record, Secrets};
-use crate::settings::{MilvusSettings, Overrides, Queue, Storage};
 use crate::{Error, Result};
+use eyrie_milvus_settings::{MilvusSettings, Overrides, Queue, Storage};
 
 /// The name of the copy of the certificates with which Milvus serves its clients.
 pub(super) const SERVER_CERTIFICATES: &str = "milvus-ca.pem";

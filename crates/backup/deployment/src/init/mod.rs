@@ -31,8 +31,8 @@ pub use milvus::Milvus;
 pub use record::Record;
 
 use crate::compose::Origin;
-use crate::settings::Overrides;
 use crate::{Output, Result, Tool};
+use eyrie_milvus_settings::Overrides;
 
 /// The agent's local state, in its container.
 const CONTAINER_STATE: &str = "/var/lib/eyrie";

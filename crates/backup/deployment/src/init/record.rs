@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Locations, Secrets};
 use crate::compose::Origin;
-use crate::settings::{MilvusSettings, Overrides};
+use eyrie_milvus_settings::{MilvusSettings, Overrides};
 
 /// The last run of `init`. An agent of release 0.2.0 has none, which is the default.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,7 +7,7 @@ use super::*;
 use crate::compose::{Compose, project_of};
 use crate::kubernetes::tests::Namespace;
 use crate::kubernetes::{Release, Workload};
-use crate::settings::{Layers, Mode};
+use eyrie_milvus_settings::{Layers, Mode};
 
 fn release(settings: &str, volume: Value) -> Release {
     let mut layers = Layers::default();

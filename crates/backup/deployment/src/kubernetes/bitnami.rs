@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::{Objects, Workload};
 use crate::Result;
 use crate::json::{items, text};
-use crate::settings::Layers;
+use eyrie_milvus_settings::Layers;
 
 /// Where the init container has the files, which it merges in the order of their paths.
 const PARTS: &str = "/bitnami/milvus/conf/";

@@ -8,8 +8,9 @@ use super::workload::decode_entries;
 use super::{Release, Workload, bitnami, has_labels};
 use crate::init::{Record, Secrets};
 use crate::json::{items, text};
-use crate::settings::{FILES, Layers, Mode, Overrides, version_of_image};
+use crate::settings::version_of_image;
 use crate::{AGENT_LABEL, AGENT_NAME, Error, ErrorKind, Result};
+use eyrie_milvus_settings::{FILES, Layers, Mode, Overrides};
 
 const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
 const NAME_LABEL: &str = "app.kubernetes.io/name";

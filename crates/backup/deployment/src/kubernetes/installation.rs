@@ -126,7 +126,7 @@ mod tests {
         }
 
         in_context("staging").add_to_list(folder.path()).unwrap();
-        let advice = Installation::of_folder(folder.path()).unwrap_err().next_step().to_owned();
+        let advice = Installation::of_folder(folder.path()).unwrap_err().next_step(eyrie_text::ArchiveFlags::NONE);
         assert!(advice.contains("`--kubernetes milvus/r --context 'my production'`"), "{advice}");
         assert!(advice.contains("--context staging"), "{advice}");
     }

@@ -8,8 +8,8 @@ use super::{Mount, Objects, Release, Workload};
 use crate::json::{items, list_distinct, text};
 use crate::recover::task::{Member, StoreFormat};
 use crate::recover::{QueueLayout, Replicas, StoreLayout, StoreProcess, cluster_of};
-use crate::settings::{Mode, Queue};
 use crate::{Error, Result};
+use eyrie_milvus_settings::{Mode, Queue};
 
 #[derive(Debug, Clone)]
 pub(super) struct MemberVolume {

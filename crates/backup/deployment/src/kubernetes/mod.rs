@@ -30,8 +30,8 @@ pub(crate) use workload::{Mount, Workload, has_ended};
 
 use crate::init::Record;
 use crate::limits::NAME_BYTES_MAX;
-use crate::settings::MilvusSettings;
 use crate::{Error, ErrorKind, Result};
+use eyrie_milvus_settings::MilvusSettings;
 
 /// A Helm release or a `Milvus` resource, written as `NAMESPACE/NAME`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,7 +89,7 @@ impl Release {
         self.agent.as_ref().ok_or_else(|| {
             let full_name = format!("{namespace}/{}", self.name);
             let cause = format!("{full_name} has no backup agent, so the archive's address is unknown");
-            Error::new(ErrorKind::NotFound, cause).advise(format!(
+            Error::new(ErrorKind::NotFound, cause).advise(eyrie_text::advice!(
                 "run `{}` with the existing archive",
                 eyrie_text::command!("init --kubernetes {} --archive ADDRESS", full_name)
             ))

@@ -8,8 +8,8 @@ use super::{Kubectl, Objects, Release, ReleaseName, Workload, discover};
 use crate::json::{items, text};
 use crate::limits::REQUEST_TIMEOUT_FLAG;
 use crate::recover::Neighbor;
-use crate::settings::{Overrides, Queue, Storage};
 use crate::{AGENT_LABEL, Error, ErrorKind, Result};
+use eyrie_milvus_settings::{Overrides, Queue, Storage};
 
 /// A release with its namespace, in which short host names are resolved.
 #[derive(Clone, Copy)]

@@ -14,9 +14,9 @@ use crate::json::text;
 use crate::limits::{CHECK_POD_START_LIMIT, REQUEST_TIMEOUT_FLAG};
 use crate::recover::wait_until;
 use crate::relay::{COMMAND_FOLDER, Needs};
-use crate::settings::{Overrides, Storage};
 use crate::tool::Attached;
 use crate::{Error, ErrorKind, Result, Tool};
+use eyrie_milvus_settings::{Overrides, Storage};
 
 /// What `kubectl exec` adds to the output of a command whose exit code is not 0.
 const EXIT_NOTE: &str = "command terminated with exit code ";
@@ -115,7 +115,7 @@ impl CommandPod {
             })
         });
         let events = self.kubectl.tool.command_line(&["get", "events"]);
-        started.map_err(|error| error.or_advise(&format!("see why with `{events}`")))
+        started.map_err(|error| error.or_advise(format!("see why with `{events}`")))
     }
 
     /// A file has its name in the pod's working directory. The position keeps two keys with the same name apart.
@@ -162,7 +162,7 @@ impl CommandPod {
                     write_atomically(&file, content.as_bytes()).map_err(|error| Error::of_file("write", &file, error))
                 }
             });
-            fetched.map_err(|error| self.keep_for_files(error.cause()))?;
+            fetched.map_err(|error| self.keep_for_files(&error.what()))?;
         }
         Ok(())
     }

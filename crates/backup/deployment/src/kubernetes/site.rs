@@ -15,8 +15,8 @@ use crate::recover::task::{Order, Reply};
 use crate::recover::{
     Access, Heartbeat, Journal, Layout, Neighbor, Part, Progress, Replicas, Site, StoreLayout, wait_until,
 };
-use crate::settings::{Overrides, Storage};
 use crate::{Error, ErrorKind, Result};
+use eyrie_milvus_settings::{Overrides, Storage};
 
 /// While a `Milvus` resource has this annotation, its operator changes nothing.
 const PAUSE_ANNOTATION: &str = "milvus.io/pause-reconcile";

@@ -2,7 +2,7 @@ use eyrie_test_support::assert_says;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::settings::{BucketAccess, Kafka, Mode, Overrides, Queue, Storage};
+use eyrie_milvus_settings::{BucketAccess, Kafka, Mode, Overrides, Queue, Storage};
 
 pub(crate) struct Namespace(pub(crate) Vec<Value>);
 

@@ -82,7 +82,7 @@ impl Case<'_> {
         }
 
         let store = self.layout.store.as_ref().map_err(|obstacle| {
-            let cause = obstacle.cause();
+            let cause = obstacle.what();
             refusal(format!(
                 "etcd does not respond ({why}), and this command cannot check whether etcd still has its data: \
                  {cause}"
@@ -239,7 +239,7 @@ impl Case<'_> {
     fn restore(&self, reason: String) -> Result<Diagnosis> {
         let because = |error: Error| error.safe(format!("A restore is needed, because {reason}. Nothing was changed"));
         if let (Err(obstacle), true) = (&self.layout.store, self.layout.is_embedded) {
-            return Err(because(unsupported_store(obstacle.cause()))
+            return Err(because(unsupported_store(&obstacle.what()))
                 .advise("start Milvus with that folder on a volume, and run this command again"));
         }
         let preview = match &self.findings.preview {
@@ -349,8 +349,10 @@ impl Case<'_> {
     /// Another command that needs the agent's configuration. Where `init` ran, the command finds the agent by itself.
     fn command_of_agent(&self, command: &ProposedCommand) -> String {
         match &self.layout.store {
-            Ok(store) if store.members.is_empty() => format!("`{command}` with the same configuration"),
-            _ => format!("`{}` in the folder where you ran `init`", command.on(&ArchiveFlags::default())),
+            Ok(store) if store.members.is_empty() => {
+                format!("{} with the same configuration", command.quote(ArchiveFlags::NONE))
+            }
+            _ => format!("`{}` in the folder where you ran `init`", command.on(ArchiveFlags::NONE)),
         }
     }
 

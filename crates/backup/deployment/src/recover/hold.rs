@@ -20,7 +20,7 @@ impl Recovery<'_> {
         let Some((timeline, revision)) = journal.held else { return };
         let task = Task::Release { timeline, revision };
         if let Err(error) = self.ask::<()>(Access::Archive, journal.archive_folder.as_deref(), task) {
-            self.announce(format!("retention keeps this point in time for another day: {}", error.cause()));
+            self.announce(format!("retention keeps this point in time for another day: {}", error.what()));
         }
     }
 }

@@ -42,7 +42,7 @@ pub(crate) use site::wait_until;
 pub use site::{Access, Layout, Part, Progress, ProgressLine, QueueLayout, Replicas, Site, StoreLayout};
 
 use self::task::StoreFormat;
-use crate::settings::Secret;
+use eyrie_milvus_settings::Secret;
 
 /// What the user has asked for.
 #[derive(Debug, Clone)]

@@ -1,6 +1,6 @@
 //! Decides whether a store that does not serve Milvus's collections here may count as lost.
 
-use eyrie_text::{command, command_name, printable, shell_word};
+use eyrie_text::{advice, command, command_name, printable, shell_word};
 use serde::{Deserialize, Serialize};
 
 use super::diagnosis::refusal;
@@ -28,12 +28,12 @@ impl SignsOfLife {
         let cause = format!(
             "Milvus's etcd is not lost: the agent {follower} is backing it up right now. From this machine, {why}"
         );
-        Err(refusal(cause).advise(format!(
+        Err(refusal(cause).advise(advice!(
             "do not start a second Milvus on the same bucket or queue: each Milvus deletes the other's data. To test \
              a restore, run `{}` or `{}`, or `{}` with a new bucket in --to-bucket and a new queue in --to-queue. To \
              replace the running Milvus, stop Milvus and its backup first",
             command!("drill"),
-            command_name!("open"),
+            command_name!("open").to_owned(),
             command!("restore")
         )))
     }

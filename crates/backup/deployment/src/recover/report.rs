@@ -240,7 +240,7 @@ pub(super) fn summarize_restore(
         Ok(store) => {
             format!("{} of {}", plural(store.members.len() as u64, "member"), format.unwrap_or(StoreFormat::Etcd))
         }
-        Err(obstacle) => format!("you restore etcd from a snapshot yourself, because {}", obstacle.cause()),
+        Err(obstacle) => format!("you restore etcd from a snapshot yourself, because {}", obstacle.what()),
     };
 
     let mut summary = vec![

@@ -299,7 +299,7 @@ impl Recovery<'_> {
 
     fn restore_member(&mut self, journal: &mut Journal, name: &str) -> Result<()> {
         let store: StoreLayout =
-            self.site.layout().store.clone().map_err(|obstacle| unsupported_store(obstacle.cause()))?;
+            self.site.layout().store.clone().map_err(|obstacle| unsupported_store(&obstacle.what()))?;
         let planned = journal.steps.iter().filter(|step| matches!(step, Step::RestoreMember(_))).count();
         let index = store.members.iter().position(|member| member.name == name);
         let Some(index) = index.filter(|_| planned == store.members.len()) else {
@@ -310,7 +310,7 @@ impl Recovery<'_> {
             point: journal.require_point()?,
             label: journal.label(),
             member: store.member_in_worker(index),
-            cluster: cluster_of(&store.members).map_err(|obstacle| unsupported_store(obstacle.cause()))?,
+            cluster: cluster_of(&store.members).map_err(|obstacle| unsupported_store(&obstacle.what()))?,
             format: journal.format.unwrap_or(store.format),
             replay: journal.replay.clone(),
         };
@@ -353,7 +353,7 @@ impl Recovery<'_> {
                 journal.format.map(|format| format.to_string()).unwrap_or_default(),
                 self.options.command(&["--start-over", "--store", "SERVER"])
             );
-            let cause = format!("etcd does not serve the restored data: {}", error.cause());
+            let cause = format!("etcd does not serve the restored data: {}", error.what());
             Error::new(error.kind, cause).advise(next).caused_by(error)
         })
     }

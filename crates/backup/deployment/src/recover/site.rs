@@ -214,8 +214,8 @@ impl StoreLayout {
 
 impl QueueLayout {
     /// The layout of a queue that is not a rocksmq.
-    pub(crate) fn external(settings: &crate::settings::MilvusSettings) -> Self {
-        use crate::settings::Queue;
+    pub(crate) fn external(settings: &eyrie_milvus_settings::MilvusSettings) -> Self {
+        use eyrie_milvus_settings::Queue;
         let prefix = &settings.topic_prefix;
         // the prefix alone may also begin that of another Milvus
         let topics =

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::layers::normalize;
-use super::table::FOLLOWED;
-use super::{EffectiveSettings, FILES, Layers, MilvusSettings, Mode};
 use crate::init::Locations;
+use eyrie_milvus_settings::FOLLOWED;
+use eyrie_milvus_settings::normalize;
+use eyrie_milvus_settings::{EffectiveSettings, FILES, Layers, MilvusSettings, Mode};
 
 /// If a report hides one of these, its default would look like a move of Milvus.
 const LOCATIONS: [&str; 12] = [

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use super::layers::normalize;
 use super::running::read_value;
-use super::{FILES, Layers, Mode};
 use crate::init::Locations;
+use eyrie_milvus_settings::normalize;
+use eyrie_milvus_settings::{FILES, Layers, Mode};
 
 const STORAGE_TYPE: &str = "common.storageType";
 const LOCAL_PATH: &str = "localStorage.path";

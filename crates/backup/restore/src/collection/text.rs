@@ -73,7 +73,7 @@ pub(super) fn abbreviate_names(names: &[String]) -> String {
 
 /// An error of the logical restore, before anything was changed.
 pub(super) fn refusal(error: logical::Error) -> Error {
-    Error::new(ErrorKind::Request, &error.what).advise(error.next_step().to_owned()).caused_by(error)
+    Error::wrap(ErrorKind::Request, error)
 }
 
 impl CollectionPlan {

@@ -103,7 +103,7 @@ impl Reader<'_> {
             let Selected { rows, gap } = self.select(&catalog, instance, cut, &wanted).await?;
             let is_damaged = rows.as_ref().map_or(matches!(gap, Some(RowGap::Damaged { .. })), |rows| rows.is_damaged);
             if is_damaged && !self.partial {
-                return Err(refuse_damage(&format!("see `{list}`", list = command!("list"))));
+                return Err(refuse_damage(&format!("see {}", command!("list").quote(&self.archive.flags))));
             }
             for collection in collections.iter_mut() {
                 collection.verdict.is_row_log_damaged = is_damaged;
@@ -344,15 +344,7 @@ impl<'a> Conversion<'a> {
         let shards = rows.positions.shards.iter();
         let channels =
             shards.map(|shard| ((shard.physical.clone(), shard.collection), shard.channel.clone())).collect();
-        Self {
-            archive,
-            cut,
-            channels,
-            builder,
-            file: None,
-            binlogs: BTreeMap::new(),
-            doubtful: 0,
-        }
+        Self { archive, cut, channels, builder, file: None, binlogs: BTreeMap::new(), doubtful: 0 }
     }
 
     /// Converts all messages. Returns the first damaged file, if there is one; the result is useless then.

@@ -2,8 +2,9 @@
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::config::MilvusSection;
-use eyrie_deployment::settings::{MilvusSettings, RunningSettings, VisibleSettings, read_settings};
+use eyrie_deployment::settings::{RunningSettings, VisibleSettings};
 use eyrie_milvus_client::search::connect_ready;
+use eyrie_milvus_settings::{MilvusSettings, read_settings};
 use reqwest::StatusCode;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
@@ -67,8 +68,8 @@ impl RunningMilvus<'_> {
         }
         match timeout(MILVUS_PROBE_LIMIT * 2, connect_ready(&settings)).await {
             Ok(Ok(_)) => ApiState::Ready,
-            Ok(Err(error)) if error.kind == eyrie_milvus_logical::ErrorKind::Denied => ApiState::Denied(error.what),
-            Ok(Err(error)) => ApiState::Failed(error.what),
+            Ok(Err(error)) if error.kind == eyrie_milvus_logical::ErrorKind::Denied => ApiState::Denied(error.what()),
+            Ok(Err(error)) => ApiState::Failed(error.what()),
             Err(_) => ApiState::Failed("no response".to_owned()),
         }
     }
@@ -98,7 +99,7 @@ impl RunningMilvus<'_> {
     }
 
     fn keep_if_own(&self, running: RunningSettings) -> Option<RunningSettings> {
-        self.is_own(running.resolve(eyrie_deployment::settings::Mode::Standalone)?.port).then_some(running)
+        self.is_own(running.resolve(eyrie_milvus_settings::Mode::Standalone)?.port).then_some(running)
     }
 
     /// The port for health checks may be that of another Milvus on the same host.

@@ -9,7 +9,7 @@ use eyrie_milvus_formats::local_storage::{LocalLayout, MIGRATION_LOCK, is_nestin
 use eyrie_source::milvus_bucket::MilvusBucket;
 use eyrie_source::milvus_bucket::elsewhere::INSERT_LOGS;
 use eyrie_source::milvus_bucket::local_storage::Nesting;
-use eyrie_text::{command, printable};
+use eyrie_text::{command_name, printable};
 use futures::TryStreamExt;
 use serde::Serialize;
 
@@ -155,7 +155,7 @@ fn describe_unknown_layout(
                 "Milvus 3.0.0 or 3.0.1 is running on a folder whose files were moved by a later release: start the \
                  later release again, or delete {} and run {heal}",
                 folder.join(MIGRATION_LOCK).display(),
-                heal = command!("heal")
+                heal = command_name!("heal")
             )
         });
     }

@@ -15,8 +15,8 @@ use std::fmt;
 use std::ops::{Deref, DerefMut};
 
 use eyrie_archive::Error;
-use eyrie_archive::findings::{FollowUp, Loss, Warning};
-use eyrie_text::safe_text;
+use eyrie_archive::findings::{FollowUp, Loss, Remedy, Warning};
+use eyrie_text::{ArchiveFlags, Remedial, safe_text};
 use serde::{Serialize, Serializer};
 
 pub(crate) use self::collections::describe_missing_binlogs;
@@ -49,6 +49,8 @@ pub enum Operation {
 pub struct Renderer {
     operation: Operation,
     typed: CommandLine,
+    /// Those of its flags that commands on the same archive repeat.
+    flags: ArchiveFlags,
 }
 
 /// What a [`Renderer`] can put into words.
@@ -81,12 +83,22 @@ impl Operation {
 impl Renderer {
     /// For a command with these words after its verb, which the parser has accepted.
     pub fn new(operation: Operation, words: impl IntoIterator<Item = String>) -> Self {
-        Self { operation, typed: CommandLine::new(operation.verb(), words) }
+        Self { operation, typed: CommandLine::new(operation.verb(), words), flags: ArchiveFlags::default() }
+    }
+
+    /// For a user who has named the archive with these flags.
+    #[must_use]
+    pub fn with_flags(self, flags: &ArchiveFlags) -> Self {
+        Self { flags: flags.clone(), ..self }
     }
 
     /// For an operation that no user has typed.
     pub fn untyped(operation: Operation, words: &[&str]) -> Self {
         Self::new(operation, ["--config", "eyrie.yaml"].iter().chain(words).map(|word| (*word).to_owned()))
+    }
+
+    pub(crate) fn flags(&self) -> &ArchiveFlags {
+        &self.flags
     }
 
     pub(crate) fn operation(&self) -> Operation {
@@ -100,8 +112,10 @@ impl Renderer {
 
     /// Words an error's remedy for this request.
     pub(crate) fn complete(&self, error: Error) -> Error {
-        let next = error.remedy().describe(self);
-        error.advise(safe_text(&next))
+        let remedy = error.remedy();
+        let next = remedy.describe(self);
+        let is_of_request = remedy.to_advice().is_none_or(|advice| advice.on(&self.flags) != next);
+        if is_of_request { error.advise(Remedy::Worded(safe_text(&next))) } else { error }
     }
 
     /// The command for a shell.
@@ -172,7 +186,7 @@ pub(crate) fn write_list(f: &mut fmt::Formatter<'_>, title: &str, lines: &[Strin
 
 #[cfg(test)]
 mod tests {
-    use eyrie_archive::findings::{PartialRestore, Remedy};
+    use eyrie_archive::findings::PartialRestore;
     use eyrie_archive::{ErrorKind, RequestedPoint};
     use eyrie_catalog::{PointInTime, Revision, TimelineId};
     use eyrie_milvus_queues::QueueConfig;
@@ -182,7 +196,7 @@ mod tests {
 
     fn advise(operation: Operation, words: &[&str], remedy: Remedy) -> String {
         let renderer = Renderer::new(operation, words.iter().map(|word| (*word).to_owned()));
-        renderer.complete(Error::new(ErrorKind::Request, "refused").advise(remedy)).next_step()
+        renderer.complete(Error::new(ErrorKind::Request, "refused").advise(remedy)).next_step(ArchiveFlags::NONE)
     }
 
     #[test]

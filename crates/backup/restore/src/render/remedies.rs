@@ -5,7 +5,7 @@ use eyrie_archive::findings::{ArchivedShare, FollowUp, PartialRestore, Partition
 use eyrie_archive::wording::quoted;
 use eyrie_catalog::MissingData;
 use eyrie_milvus_queues::QueueConfig;
-use eyrie_text::{command, command_name};
+use eyrie_text::{Remedial, command, command_name};
 
 use super::{CommandLine, Finding, Operation, Renderer};
 
@@ -46,12 +46,12 @@ impl Finding for Remedy {
                 READ_ONLY.into()
             }
             Self::Step(_)
-            | Self::Commands(_)
+            | Self::Worded(_)
             | Self::Verify
             | Self::RepairIndex
             | Self::RepairData
             | Self::TakeSnapshot
-            | Self::ChooseListedPoint => self.words().unwrap_or_default(),
+            | Self::ChooseListedPoint => self.to_advice().map(|advice| advice.on(&renderer.flags)).unwrap_or_default(),
 
             Self::ChooseSideOfLoss { before, is_partial, may_restore_collections } => {
                 renderer.offer_sides_of_loss(&renderer.repeat_at(*before, *is_partial), *may_restore_collections)
@@ -63,7 +63,10 @@ impl Finding for Remedy {
                 renderer.avoid_missing_objects(*may_use_bucket, *partial, *complete, instances)
             }
             Self::RestoreAroundGap { .. } if renderer.is_drill() => {
-                format!("a restore would refuse for the same reason. Run `{}` for the next step", command!("check"))
+                format!(
+                    "a restore would refuse for the same reason. Run `{}` for the next step",
+                    command!("check").on(&renderer.flags)
+                )
             }
             Self::RestoreAroundGap { is_bucket_used } => renderer.offer_sides_of_gap(*is_bucket_used),
             Self::RecordIndexDamage => renderer.offer_index_rebuild(),
@@ -89,7 +92,7 @@ impl Finding for Remedy {
             Self::UseUnverifiedObjects(partial) => format!(
                 "if Milvus's bucket still exists, run `{verify}` to compare the objects with that bucket{}",
                 renderer.offer_part(". To restore the objects without verification", *partial),
-                verify = command!("verify --repair")
+                verify = command!("verify --repair").on(&renderer.flags)
             ),
             Self::SkipDamagedRows if renderer.is_drill() => {
                 format!("run {}, which records the damage", renderer.verify(&[]))
@@ -139,7 +142,7 @@ impl Finding for Remedy {
 
             Self::RestoreCopy { at_ms, other_name } => renderer.offer_copy(*at_ms, other_name),
             Self::AllowNewKeys { may_keep_keys } => renderer.offer_new_keys(*may_keep_keys),
-            Self::RepeatUndo(before) => format!("{before}; then run {typed} again"),
+            Self::RepeatUndo(before) => format!("{}; then run {typed} again", before.on(&renderer.flags)),
         }
     }
 }

@@ -108,7 +108,7 @@ fn describe_preparation(preparation: &Preparation) -> String {
 }
 
 impl Finding for RowWarning {
-    fn describe(&self, _: &Renderer) -> String {
+    fn describe(&self, renderer: &Renderer) -> String {
         // Long because it is a table.
         match self {
             Self::GivenUp => {
@@ -154,7 +154,7 @@ impl Finding for RowWarning {
                      starts. Milvus then serves these rows only until its next restart. The backup detects this if \
                      you start it before Milvus. Two minutes after Milvus is ready, run `{check}`. If the check \
                      passes, let clients write. Otherwise, follow its advice",
-                    check = command!("check")
+                    check = command!("check").on(&renderer.flags)
                 )
             }
             Self::HiddenDeletes(names) => format!(

@@ -26,13 +26,13 @@ impl Finding for Warning {
                 let earlier = fault.before.map(|revision| format!(", unlike revision {revision}")).unwrap_or_default();
                 format!("{fault}. This point in time may have the same fault{earlier}")
             }
-            Self::InOutage { timeline, outage } => describe_outage(*timeline, *outage),
+            Self::InOutage { timeline, outage } => describe_outage(*timeline, *outage, renderer),
             Self::NotNewest { chosen, newest, verdict, partial } => {
                 let why = describe_newest(*newest, verdict);
                 format!("revision {chosen} is not the newest point in time; {why}{}", renderer.offer_newer(*partial))
             }
             Self::CatalogDamaged { example: None } => {
-                let verify = command!("verify");
+                let verify = command!("verify").on(&renderer.flags);
                 format!("the archive's catalog is damaged, so newer data may be missing; `{verify}` shows the damage")
             }
             Self::CatalogDamaged { example: Some(damage) } => {
@@ -60,7 +60,9 @@ impl Finding for Warning {
                 error.what()
             ),
             Self::Change(warning) => warning.describe(renderer),
-            Self::IndexesMissing { collections, is_rebuilt } => describe_missing_indexes(collections, *is_rebuilt),
+            Self::IndexesMissing { collections, is_rebuilt } => {
+                describe_missing_indexes(collections, *is_rebuilt, renderer)
+            }
             Self::SnapshotIncomplete { name, example } => format!(
                 "Milvus cannot restore its snapshot {name}, because files are missing, such as {}. Drop that snapshot, \
                  and create a new one",
@@ -144,13 +146,13 @@ pub(super) fn list_names(names: &[String]) -> String {
     printable(names.join(", "))
 }
 
-fn describe_missing_indexes(collections: &[String], is_rebuilt: bool) -> String {
+fn describe_missing_indexes(collections: &[String], is_rebuilt: bool, renderer: &Renderer) -> String {
     let next = if is_rebuilt {
         "Milvus rebuilds these files after it starts, so these collections take longer to load".to_owned()
     } else {
         format!(
             "If these collections do not load, stop Milvus and run `{heal}`",
-            heal = command!("heal --rebuild-indexes")
+            heal = command!("heal --rebuild-indexes").on(&renderer.flags)
         )
     };
     format!("some index or statistics files of {} are not restored. No row is lost. {next}", list_names(collections))
@@ -166,12 +168,16 @@ fn describe_unloadable_statistics(collections: &[String]) -> String {
     )
 }
 
-fn describe_outage(timeline: TimelineId, Outage { from_ms, to_ms, after, until, .. }: Outage) -> String {
+fn describe_outage(
+    timeline: TimelineId,
+    Outage { from_ms, to_ms, after, until, .. }: Outage,
+    renderer: &Renderer,
+) -> String {
     format!(
         "the state at the requested time is not known: the backup had an outage from {from_ms} to {to_ms}. The state \
          was one of the revisions {after} to {until} of timeline {timeline}, and the first of them is used. \
          `{history}` shows what each revision changed. To select another revision, pass --at REVISION",
-        history = command!("history")
+        history = command!("history").on(&renderer.flags)
     )
 }
 

@@ -4,10 +4,10 @@ use std::fmt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use eyrie_archive::Result;
 use eyrie_archive::config::Config;
 use eyrie_archive::secrets::{AskSecret, apply_variables, list_secrets, with_endpoint};
 use eyrie_archive::setup::{Setup, without_secrets, write_config};
+use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_deployment::init::{AgentFiles, AgentFolder, Secrets};
 use eyrie_milvus_queues::QueueConfig;
 use eyrie_object_storage::bucket::{BucketConfig, SecretSource};
@@ -147,7 +147,7 @@ impl AgentRequest {
 
 impl PlannedAgent {
     pub(super) fn install(&self) -> Result<()> {
-        Ok(self.folder.install(&self.program, &self.files)?)
+        self.folder.install(&self.program, &self.files).map_err(|error| Error::wrap(ErrorKind::Request, error))
     }
 }
 

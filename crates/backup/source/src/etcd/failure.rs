@@ -5,18 +5,12 @@ use eyrie_archive::config::unusable_settings;
 use eyrie_archive::{Error, ErrorKind};
 use tonic::{Code, Status};
 
-/// The cause if no server listens at an endpoint.
-const REFUSED: &str = "connection refused";
-
 /// No endpoint responds. `doing` is a verb.
 pub fn unreachable(doing: &str, endpoints: &str, cause: impl Into<String>) -> Error {
-    let cause = cause.into();
-    // of several endpoints, only the last failure is known
-    let what = if cause == REFUSED && !endpoints.contains(',') {
-        format!("etcd at {endpoints} is not running")
-    } else {
-        format!("cannot {doing}, because etcd at {endpoints} is not available")
-    };
+    unavailable(format!("cannot {doing}, because etcd at {endpoints} is not available"), endpoints, cause.into())
+}
+
+fn unavailable(what: String, endpoints: &str, cause: String) -> Error {
     Error::new(ErrorKind::SourceUnavailable, cause).context(what).advise(format!(
         "check that etcd is running and that the endpoints are correct (etcdctl --endpoints={endpoints} endpoint health)"
     ))
@@ -35,27 +29,9 @@ pub(super) fn of_call(doing: &str, endpoints: &str, error: &CallError) -> Error 
 pub(super) fn plain_cause(error: &CallError) -> String {
     match error {
         CallError::Deadline(None) => "no response in time".into(),
-        CallError::Deadline(Some(text)) | CallError::Broken(text) => plain_transport_cause(text),
+        CallError::Deadline(Some(cause)) | CallError::Broken(cause) => cause.plain.clone(),
         CallError::Status(status) if !status.message().is_empty() => status.message().into(),
         CallError::Status(_) | CallError::Local(_) => error.text(),
-    }
-}
-
-/// The client copies these texts from etcd's Go client. An unknown text is kept.
-fn plain_transport_cause(text: &str) -> String {
-    let inner = text.strip_prefix("connection error: desc = \"transport: ").and_then(|rest| rest.strip_suffix('"'));
-    let text = inner.unwrap_or(text).trim_start_matches("error reading from server: ");
-    if let Some(why) = text.strip_prefix("authentication handshake failed: ") {
-        return format!("the TLS handshake failed: {why}");
-    }
-    if let Some(why) = text.strip_prefix("Error while dialing dial tcp: lookup ") {
-        return format!("cannot resolve the host name {why}");
-    }
-    match text.strip_prefix("Error while dialing dial ") {
-        Some(dial) if dial.ends_with(": i/o timeout") => "the connection attempt timed out".into(),
-        Some(dial) => dial.rsplit_once(": connect: ").map_or(dial.trim_start_matches("tcp: "), |(_, why)| why).into(),
-        None if text == "EOF" => "the server closed the connection".into(),
-        None => text.into(),
     }
 }
 
@@ -63,6 +39,10 @@ fn classify(doing: &str, endpoints: &str, error: &CallError) -> Error {
     let cause = plain_cause(error);
     let denied = |cause: String| Error::new(ErrorKind::SourceDenied, cause).context(format!("etcd refused to {doing}"));
     match error {
+        // of several endpoints, only the last failure is known
+        _ if error.disconnection().is_some_and(|cause| cause.is_refused) && !endpoints.contains(',') => {
+            unavailable(format!("etcd at {endpoints} is not running"), endpoints, cause)
+        }
         CallError::Deadline(_) | CallError::Broken(_) => unreachable(doing, endpoints, cause),
         CallError::Local(_) => unusable_settings(cause),
         CallError::Status(status) => match status.code() {
@@ -82,36 +62,35 @@ fn classify(doing: &str, endpoints: &str, error: &CallError) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use eyrie_api::client::{Address, Client, Config};
+    use eyrie_text::Explain;
+    use eyrie_tls::{Tls, TlsFiles};
+
     use super::*;
 
-    fn failed_dial(text: &str) -> CallError {
-        CallError::Deadline(Some(format!("connection error: desc = \"transport: {text}\"")))
+    async fn fail_to_connect(endpoint: &str) -> CallError {
+        let config = Config::new(vec![Address::new(endpoint)], Tls::read(&TlsFiles::default()).unwrap());
+        let deadline = tokio::time::Instant::now() + Duration::from_secs(1);
+        Client::new(config).await.unwrap().channel(Some(deadline)).await.unwrap_err()
     }
 
-    #[test]
-    fn a_refused_connection_has_one_plain_cause_and_keeps_the_original() {
-        let dial = "Error while dialing dial tcp a:2379: connect: connection refused";
-        let one = of_call("read a key", "a:2379", &failed_dial(dial));
+    #[tokio::test]
+    async fn a_refused_connection_has_one_plain_cause_and_keeps_the_original() {
+        let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+        let refused = fail_to_connect(&closed).await;
+        let one = of_call("read a key", "a:2379", &refused);
         assert_eq!(one.what(), "etcd at a:2379 is not running: connection refused");
-        assert!(!one.to_string().contains(dial) && format!("{one:#}").contains(dial), "{one:#}");
+        assert!(one.list_causes().concat().contains("Error while dialing"), "{:?}", one.list_causes());
 
-        let several = of_call("read a key", "a:2379,b:2379", &failed_dial(dial));
+        let several = of_call("read a key", "a:2379,b:2379", &refused);
         assert_eq!(several.context, "cannot read a key, because etcd at a:2379,b:2379 is not available");
     }
 
-    #[test]
-    fn a_plain_cause_keeps_what_the_user_needs() {
-        for (text, expected) in [
-            ("Error while dialing dial tcp a:2379: i/o timeout", "the connection attempt timed out"),
-            ("Error while dialing dial tcp: lookup a: no such host", "cannot resolve the host name a: no such host"),
-            ("Error while dialing dial tcp: address a: missing port", "address a: missing port"),
-            ("authentication handshake failed: expired", "the TLS handshake failed: expired"),
-            ("an unknown text", "an unknown text"),
-        ] {
-            assert_eq!(plain_cause(&failed_dial(text)), expected);
-        }
-        let closed = CallError::Broken("error reading from server: EOF".into());
-        assert_eq!(plain_cause(&closed), "the server closed the connection");
+    #[tokio::test]
+    async fn a_plain_cause_keeps_what_the_user_needs() {
+        assert_eq!(plain_cause(&fail_to_connect("a").await), "address a: missing port in address");
         assert_eq!(plain_cause(&CallError::Status(Status::unavailable("overloaded"))), "overloaded");
     }
 }

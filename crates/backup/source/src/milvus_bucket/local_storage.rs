@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use eyrie_archive::config::MilvusSection;
-use eyrie_deployment::settings::{EffectiveSettings, read_settings};
 use eyrie_milvus_formats::local_storage::{
     DEFAULT_SUBFOLDER, MIGRATION_LOCK, NestedFiles, list_subfolders, may_be_nested, subfolder_of,
 };
 use eyrie_milvus_formats::{Catalog, Generation, Layout, ReleaseFault};
+use eyrie_milvus_settings::{EffectiveSettings, read_settings};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_text::printable;
 

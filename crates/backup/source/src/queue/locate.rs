@@ -7,9 +7,9 @@ use eyrie_archive::setup::find_queue_secret;
 use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_catalog::{TimelineId, UnixMillis};
 use eyrie_deployment::init::config::fill_in;
-use eyrie_deployment::settings::{FILES, Layers, Mode, Queue};
 use eyrie_milvus_formats::QueueKind;
 use eyrie_milvus_queues::{QueueConfig, kind_of_type};
+use eyrie_milvus_settings::{FILES, Layers, Mode, Queue};
 use eyrie_object_storage::bucket::{Secret, SecretSource};
 use yaml_serde::Mapping;
 
@@ -83,14 +83,14 @@ fn read_layers(path: &Path) -> Result<Layers, String> {
     for file in files.iter().filter(|file| *file == path || file.exists()) {
         let name = file.display().to_string();
         let text = std::fs::read_to_string(file).map_err(|error| format!("cannot read {name}: {error}"))?;
-        layers.add_yaml(&name, text.trim_start_matches('\u{feff}')).map_err(|error| error.cause().to_owned())?;
+        layers.add_yaml(&name, text.trim_start_matches('\u{feff}')).map_err(|error| error.what().to_owned())?;
     }
     Ok(layers)
 }
 
 fn resolve_queue(mut layers: Layers, kind: QueueKind) -> Result<QueueConfig, String> {
     layers.add_variable("MQ_TYPE", kind.setting());
-    let settings = layers.resolve(Mode::Standalone).map_err(|error| error.cause().to_owned())?;
+    let settings = layers.resolve(Mode::Standalone).map_err(|error| error.what().to_owned())?;
     if let Queue::Other(description) = &settings.queue {
         return Err(format!("Eyrie does not read {description}"));
     }

@@ -17,7 +17,7 @@ use eyrie_object_storage as storage;
 use eyrie_restore::collection::undo::{UnusualRequests, list_written_seconds};
 use eyrie_restore::history::{self, HistoryEntry, HistoryQuery, KeySelection, KindFilter, WriteRun, WriteRuns};
 use eyrie_restore::limits::FOLLOW_EVERY;
-use eyrie_text::{command, shell_word};
+use eyrie_text::{ArchiveFlags, command, shell_word};
 use serde_json::json;
 
 use self::drops::Drops;
@@ -40,7 +40,7 @@ A long history is summed up; -v lists every event, with its revision.
 Each time is when the backup received the change. With milvus.queue, inserts and deletes show when they were written.")]
 pub(super) struct History {
     #[command(flatten)]
-    settings: Settings,
+    pub(super) settings: Settings,
     /// First point in time: a revision, 10:42, '2h ago', 2026-11-22T12:04:05Z, or latest [default: the oldest]
     #[arg(long, visible_alias = "from", value_name = "POINT", value_parser = parse_at_or_label)]
     since: Option<PointInTime>,
@@ -235,7 +235,7 @@ impl History {
             let catalog = &reading.catalog;
             let fulls = catalog.fulls().into_iter().filter(|(_, full)| !catalog.is_damaged(&full.taken.stored.path));
             let began_ms = fulls.map(|(_, full)| full.taken.taken_at_ms).min();
-            eprintln!("{}", describe_empty(&self.query(), began_ms));
+            eprintln!("{}", describe_empty(&self.query(), began_ms, self.settings.typed()));
             if let Some(wanted) = &self.collection {
                 if let Some(text) = describe_unknown_collection(wanted, others) {
                     eprintln!("{text}");
@@ -357,9 +357,12 @@ fn describe_unknown_collection(wanted: &str, others: &[String]) -> Option<String
 }
 
 /// Explains a history without entries. `began_ms` is the time of the oldest intact full snapshot.
-fn describe_empty(query: &HistoryQuery, began_ms: Option<UnixMillis>) -> String {
+fn describe_empty(query: &HistoryQuery, began_ms: Option<UnixMillis>, flags: &ArchiveFlags) -> String {
     let Some(began) = began_ms.map(local_time) else {
-        return format!("There is no history: the archive has no intact full snapshot. See `{}`.", command!("list"));
+        return format!(
+            "There is no history: the archive has no intact full snapshot. See `{}`.",
+            command!("list").on(flags)
+        );
     };
     let has_period = query.since.is_some() || query.until.is_some() || query.timeline.is_some();
     let has_subject = query.root.is_some() || query.collection.is_some() || query.keys.is_some();
@@ -372,7 +375,7 @@ fn describe_empty(query: &HistoryQuery, began_ms: Option<UnixMillis>) -> String 
     format!(
         "The archive shows no change since {began}, the time of its oldest full snapshot.\n\
          If you expected changes, check that the backup is running:\n  {}",
-        command!("check")
+        command!("check").on(flags)
     )
 }
 
@@ -427,7 +430,7 @@ mod tests {
         let filter = HistoryQuery { min_rows: 5, ..HistoryQuery::default() };
 
         for (query, is_filtered) in [(HistoryQuery::default(), false), (filter, true)] {
-            let text = describe_empty(&query, Some(began_ms));
+            let text = describe_empty(&query, Some(began_ms), ArchiveFlags::NONE);
             assert!(text.contains(&local_time(began_ms)), "{text}");
             assert_eq!(text.contains("matches"), is_filtered, "{text}");
         }

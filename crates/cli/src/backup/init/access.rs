@@ -4,7 +4,7 @@ use std::io::IsTerminal;
 
 use eyrie_deployment::Result;
 use eyrie_deployment::init::Milvus;
-use eyrie_deployment::settings::{Login, Secret};
+use eyrie_milvus_settings::{Login, Secret};
 
 use super::invalid;
 

@@ -16,7 +16,7 @@ use eyrie_deployment::init::config::IDENTITY;
 use eyrie_deployment::init::{AgentFiles, Secrets, Site};
 use eyrie_deployment::recover::task::Rehearsed;
 use eyrie_object_storage::crypto::Identities;
-use eyrie_text::command_name;
+use eyrie_text::{ArchiveFlags, command_name};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -89,11 +89,11 @@ fn parse<T: DeserializeOwned>(output: &Output) -> eyrie_deployment::Result<T> {
 impl Step {
     pub(super) async fn run(self) -> Exit {
         let request: Request = serde_json::from_reader(std::io::stdin()).map_err(|error| {
-            refused(&format!("--inside is only for internal use by `{}`: {error}", command_name!("init")))
+            refused(format!("--inside is only for internal use by `{}`: {error}", command_name!("init")))
         })?;
         let response = match self.execute(&request).await {
             Ok(value) => Response::Done(value),
-            Err(error) => Response::Failed { what: error.what(), next: error.next_step() },
+            Err(error) => Response::Failed { what: error.what(), next: error.next_step(ArchiveFlags::NONE) },
         };
         out(&format!("{}\n", json!(response)));
         Ok(DONE)

@@ -22,8 +22,8 @@ use eyrie_deployment::init::config::Archive;
 use eyrie_deployment::init::{AgentFiles, Choices, ComposeSite, HostSite, KubernetesSite, Milvus, Record, Site};
 use eyrie_deployment::kubernetes::{Installation, ReleaseName};
 use eyrie_deployment::limits::WORKERS_MAX;
-use eyrie_deployment::settings::{Login, Overrides};
 use eyrie_deployment::{ErrorKind, Result};
+use eyrie_milvus_settings::{Login, Overrides};
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl};
 
 use self::access::AccessFlags;
@@ -124,17 +124,17 @@ impl Init {
             return step.run().await;
         }
         if self.print {
-            return self.print_files().map(|()| DONE).map_err(|error| refused(&error));
+            return self.print_files().map(|()| DONE).map_err(|error| refused(error));
         }
 
         // an error may refer to what was found
         let prepared = prepare(&self.request(), &self).inspect_err(|_| facts::print(true));
-        let prepared = prepared.map_err(|error| refused(&error.safe(NOT_INSTALLED)))?;
+        let prepared = prepared.map_err(|error| refused(error.safe(NOT_INSTALLED)))?;
         let outcome = self.apply(&prepared);
         facts::print(true);
         // also after a failure, since the agent may already encrypt to this key
         line(&format!("\n{}", prepared.key_advice));
-        outcome.map_err(|error| failed(&error))
+        outcome.map_err(|error| failed(error))
     }
 
     fn request(&self) -> InitRequest {
@@ -173,7 +173,9 @@ impl Init {
         let Prepared { site, plan, files, record, .. } = prepared;
         if plan.installs {
             match site.install(files) {
-                Err(error) if error.kind == ErrorKind::Unsupported => return Ok(refused(&error.safe(NOT_INSTALLED))),
+                Err(error) if error.kind == ErrorKind::Unsupported => {
+                    return Ok(refused(error.safe(NOT_INSTALLED)).into());
+                }
                 installed => installed.map_err(|error| error.safe(INCOMPLETE))?,
             }
         }
@@ -204,7 +206,7 @@ impl Init {
         let installation = Installation { release, context: self.context.clone() };
         let flags = installation.format_flags();
         if let Err(error) = installation.remember(Path::new(".")) {
-            facts::note(format!("Warning: other commands will need {flags}: {}.", error.cause()));
+            facts::note(format!("Warning: other commands will need {flags}: {}.", error.what()));
         }
     }
 }

@@ -8,8 +8,8 @@ use eyrie_deployment::init::config::IDENTITY;
 use eyrie_deployment::kubernetes::{Kubectl, KubernetesSite};
 use eyrie_deployment::recover::task::Rehearsed;
 use eyrie_deployment::recover::{Choice, Options, Recovery, Site};
-use eyrie_deployment::settings::Secret;
 use eyrie_deployment::{Error, ErrorKind, Result};
+use eyrie_milvus_settings::Secret;
 use eyrie_text::command_name;
 
 use super::{Init, facts, find_project, inside};
@@ -73,7 +73,7 @@ impl Init {
             Err(cause) if site.layout().is_embedded => {
                 return Err(Error::new(
                     ErrorKind::Unsupported,
-                    format!("etcd's data cannot be replaced: {}", cause.cause()),
+                    format!("etcd's data cannot be replaced: {}", cause.what()),
                 )
                 .advise(
                     "stop Milvus, copy etcd's data directory out of the container with `docker cp`, and start Milvus \
@@ -83,7 +83,7 @@ impl Init {
             Err(cause) => warnings.push(format!(
                 "`recover` cannot replace etcd's data, because {}. `recover` restores everything else, and writes a \
                  snapshot that you restore into etcd yourself",
-                cause.cause()
+                cause.what()
             )),
         }
         Ok(Some(site))

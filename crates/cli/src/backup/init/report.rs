@@ -3,9 +3,9 @@
 use eyrie_agent::init::{Findings, LOGIN_ADVICE, Note, Prepared};
 use eyrie_deployment::init::config::{IDENTITY, first_policy};
 use eyrie_deployment::init::{Milvus, parse_config};
-use eyrie_deployment::settings::{Queue, Storage};
+use eyrie_milvus_settings::{Queue, Storage};
 use eyrie_restore::live::ApiState;
-use eyrie_text::{command, command_name, plural, printable};
+use eyrie_text::{ArchiveFlags, command, command_name, plural, printable};
 
 use super::facts;
 use super::rehearsal::Rehearsal;
@@ -153,7 +153,10 @@ pub(super) fn describe_agent(prepared: &Prepared) {
     if agent["notify"].is_null() {
         line("To get notifications of alarms, run the same command with --notify URL.");
     }
-    line(&format!("To check the backup at any time, run `{}` in this folder.", command!("status")));
+    line(&format!(
+        "To check the backup at any time, run `{}` in this folder.",
+        command!("status").on(ArchiveFlags::NONE)
+    ));
 }
 
 /// Why `recover` would fail, and what to do.
@@ -181,10 +184,10 @@ fn find_obstacle(findings: &Findings, rehearsal: &Rehearsal) -> Option<(String, 
             Some((unchecked(why), next.to_owned()))
         }
         (_, Some(error)) => {
-            let next = Some(error.next_step())
+            let next = Some(error.next_step(ArchiveFlags::NONE))
                 .filter(|next| !next.is_empty())
-                .unwrap_or("fix the cause, then run the same command again");
-            Some((format!("`recover` would fail: {}", error.cause()), next.to_owned()))
+                .unwrap_or_else(|| "fix the cause, then run the same command again".into());
+            Some((format!("`recover` would fail: {}", error.what()), next.to_owned()))
         }
         (_, None) => None,
     }

@@ -6,7 +6,7 @@ use eyrie_archive::wording::duration;
 use eyrie_deployment::init::config::IDENTITY;
 use eyrie_deployment::init::{AgentFiles, AgentState, Site};
 use eyrie_deployment::{Error, ErrorKind, Output, Result};
-use eyrie_text::{command, command_name};
+use eyrie_text::{ArchiveFlags, command, command_name};
 use serde_json::Value;
 
 use super::{FOR_INIT, facts, inside};
@@ -101,7 +101,7 @@ pub(super) fn verify(site: &dyn Site, files: &AgentFiles, start: Start) -> Resul
     if !has_key {
         warnings.push(format!(
             "the agent has no private key, so it runs no drills (test restores). Run `{drill}` yourself",
-            drill = command!("drill --identity FILE")
+            drill = command!("drill --identity FILE").on(ArchiveFlags::NONE)
         ));
     }
     warnings.extend(warn_of_clear_data(&status));

@@ -33,7 +33,7 @@ Common tasks (docs/time-travel.md):
 Exit code: 0 stopped by Ctrl-C or SIGTERM, 1 failed (with --keep, the same command continues), 2 nothing was served.")]
 pub(super) struct Open {
     #[command(flatten)]
-    settings: Settings,
+    pub(super) settings: Settings,
     #[command(flatten)]
     moment: Moment,
     /// Keep the store and all written objects in this directory, or continue with it [default: a temporary one]
@@ -128,7 +128,7 @@ impl Open {
             partial: self.partial,
             checks_later: self.promote.is_none(),
             disable_auth: false,
-            invocation: Invocation::new(config, renderer(Operation::Open)),
+            invocation: Invocation::new(config, renderer(Operation::Open, &self.settings)),
         }
     }
 

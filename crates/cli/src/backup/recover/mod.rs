@@ -16,9 +16,10 @@ use eyrie_deployment::kubernetes::{Installation, KubernetesSite, ReleaseName};
 use eyrie_deployment::limits::WORKERS_MAX;
 use eyrie_deployment::recover::task::StoreFormat;
 use eyrie_deployment::recover::{Choice, Journal, Options, Prepared, Recovery, Site};
-use eyrie_deployment::settings::Secret;
 use eyrie_deployment::{Error, ErrorKind, Result};
+use eyrie_milvus_settings::Secret;
 use eyrie_object_storage::bucket::SecretSource;
+use eyrie_text::ArchiveFlags;
 use serde_json::json;
 
 use super::init::{KEY_FILE, find_project};
@@ -61,7 +62,7 @@ pub(super) struct Recover {
     #[arg(long, value_name = "NAME", conflicts_with_all = ["context", "beside"])]
     container: Option<String>,
     #[command(flatten)]
-    settings: Settings,
+    pub(super) settings: Settings,
     /// For a Milvus without containers: the new data directory of etcd or Eyrie [default: the previous directory if it
     /// is known and unused, otherwise restored-etcd]
     #[arg(long, value_name = "DIR")]
@@ -216,8 +217,7 @@ impl Recover {
             }
             return Err(error);
         }
-        let (Ok(code) | Err(code)) = self.execute(&mut recovery, journal, &output);
-        Ok(code)
+        Ok(self.execute(&mut recovery, journal, &output).unwrap_or_else(i32::from))
     }
 
     fn report_intact(&self, count: usize) -> i32 {
@@ -225,7 +225,7 @@ impl Recover {
         let text = format!(
             "Nothing is lost: Milvus serves {collections}, and its bucket has their files.\n\
              This check does not cover data that a client dropped or deleted. To find and restore such data, run `{}`.\n",
-            eyrie_text::command!("history")
+            eyrie_text::command!("history").on(ArchiveFlags::NONE)
         );
         self.output.print(&json!({"event": "intact", "collections": count}), &text);
         DONE
@@ -278,7 +278,7 @@ impl Recover {
                 Some(PointInTime::Time(at_ms)) => Some(at_ms.to_string()),
                 _ => self.at.clone(),
             };
-        identities(&self.identity).map_err(|error| invalid(error.what()).advise(error.next_step()))?;
+        identities(&self.identity).map_err(|error| Error::wrap(ErrorKind::Unsupported, error))?;
         let mut keys = String::new();
         for file in &self.identity {
             let secret = SecretSource::File(file.clone()).resolve_keys().map_err(|error| invalid(error.cause))?;
@@ -321,10 +321,9 @@ impl Recover {
 
 /// Keeps the error's own advice: a stopped service may be a finished job, and not the cause.
 fn prepend_advice(error: Error, first: Option<&str>) -> Error {
-    let next = match (first, error.next_step()) {
-        (None, _) => return error,
-        (Some(first), "") => first.to_owned(),
-        (Some(first), own) => format!("{first}. If the error persists, {own}"),
-    };
-    error.advise(next)
+    match (first, error.advice()) {
+        (None, _) => error,
+        (Some(first), None) => error.advise(first),
+        (Some(first), Some(own)) => error.advise(format!("{first}. If the error persists, ")).advise_further(own),
+    }
 }

@@ -1,6 +1,7 @@
 //! `recover` for a Milvus that runs as plain processes, and for an empty machine. It ends with the commands that start
 //! what it has restored.
 
+use eyrie_agent::recovery::refuse;
 use eyrie_agent::recovery::{self, NeededRestore, PlainRecovery};
 use eyrie_archive::config::Config;
 use eyrie_archive::{Archive, Result};
@@ -8,7 +9,7 @@ use eyrie_catalog::{TimelineId, UnixMillis};
 use eyrie_object_storage::progress::{Event, Reporter};
 use eyrie_restore::whole::{Clearance, RestorePlan};
 use eyrie_source::queue::apply_queue_switch;
-use eyrie_text::command;
+use eyrie_text::{advice, command};
 use serde_json::json;
 
 use super::Recover;
@@ -22,7 +23,7 @@ const COMPOSE_FILES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose
 impl Recover {
     /// An error means that this command has changed nothing.
     pub(super) async fn recover_plain(&self) -> Result<i32> {
-        let options = self.options()?;
+        let options = self.options().map_err(refuse)?;
         if self.settings.archive_flags().next().is_none() && self.settings.config_file().is_none() {
             self.refuse_beside_project("ADDRESS")?;
         }
@@ -74,7 +75,7 @@ impl Recover {
         let Some(file) = COMPOSE_FILES.into_iter().find(runs_milvus) else { return Ok(()) };
 
         let cause = format!("{file} runs Milvus in containers, and these have no backup agent yet");
-        Err(invalid(cause).advise(format!(
+        Err(invalid(cause).advise(advice!(
             "install the agent with `{}`, and then run `{}`. To restore a Milvus without containers instead, add \
              --data-dir DIR",
             command!("init --compose {} --archive {}", file, archive),
@@ -115,13 +116,13 @@ impl Recover {
                 return Ok(());
             }
             self.output.print_text(&format!("{}\n", whole::describe(plan).trim_end()));
-            Ok(self.confirm()?)
+            self.confirm().map_err(refuse)
         };
         let delete_topics = async {
             let Some(topics) = &old_topics else { return Ok(()) };
             topics.delete(config, &Progress::new("recover", self.output).reporter()).await
         };
-        let (Ok(code) | Err(code)) = whole::run(
+        let ended = whole::run(
             archive,
             request,
             Clearance::Recovery,
@@ -130,7 +131,7 @@ impl Recover {
             self.output,
         )
         .await;
-        Ok(code)
+        Ok(ended.unwrap_or_else(i32::from))
     }
 
     async fn heal(&self, config: &Config, archive: &Archive, lines: &[String]) -> Result<i32> {
@@ -144,14 +145,14 @@ impl Recover {
             self.output.print_text("Nothing was changed.\n");
             return Ok(DONE);
         }
-        self.confirm()?;
+        self.confirm().map_err(refuse)?;
 
         let label = format!("before-recover-{}", UnixMillis::now().seconds());
         let keys = &archive.identities;
         let healed = recovery::heal_bucket(config, keys, &label, &Progress::new("recover", self.output).scoped()).await;
         let (report, _) = match healed {
             Ok(healed) => healed,
-            Err(error) => return Ok(crate::backup::print_error(self.output, &error, FAILED)),
+            Err(error) => return Ok(crate::backup::Stop::new(self.output, error, FAILED).into()),
         };
         let next = match eyrie_milvus_formats::damage::advise_on_snapshots(report.after.files()) {
             _ if report.healed => "1. Restart Milvus, so that it loads the files again.".into(),

@@ -17,7 +17,7 @@ use crate::utl::cluster::Bootstrap;
 #[derive(clap::Args)]
 pub(in crate::backup) struct RecoverWorker {
     #[command(flatten)]
-    settings: Settings,
+    pub(in crate::backup) settings: Settings,
 }
 
 impl RecoverWorker {
@@ -34,7 +34,7 @@ impl RecoverWorker {
 
         let mut config = self.settings.config()?;
         let text = self.settings.config_file().and_then(|file| std::fs::read_to_string(file).ok()).unwrap_or_default();
-        order.locations.check(&text)?;
+        order.locations.check(&text).map_err(eyrie_agent::recovery::refuse)?;
         if let Some(section) = &mut config.milvus {
             section.address = section.address.take().or_else(|| order.address.clone());
         }

@@ -12,7 +12,7 @@ use eyrie_deployment::{Error, ErrorKind, Result};
 
 use self::plan::RelayedCommand;
 pub(super) use self::plan::{add_flags, find_verb};
-use super::{FAILED, OrExit, Output, REFUSED, print_error};
+use super::{FAILED, OrExit, Output, REFUSED, Stop};
 use crate::Exit;
 use crate::config::HOST_CONFIG;
 use crate::run::PendingSignals;
@@ -23,7 +23,7 @@ pub(super) fn run_beside_agent(args: &[OsString]) -> Exit<()> {
     let output = plan::find_output(&words);
     let command = if words.len() == args.len() { RelayedCommand::plan(&words) } else { None };
     let Some(command) = command else {
-        return plan::check_local_flags(&words).or_refuse(output);
+        return Ok(plan::check_local_flags(&words).or_refuse(output)?);
     };
 
     if let Some(installation) = command.named.clone() {
@@ -54,7 +54,7 @@ pub(super) fn run_beside_agent(args: &[OsString]) -> Exit<()> {
         Err(error) => {
             eprintln!(
                 "warning: this command runs on this machine, since it cannot run beside the agent: {}",
-                error.cause()
+                error.what()
             );
             Ok(())
         }
@@ -92,10 +92,10 @@ fn run_in_pod(installation: &Installation, command: RelayedCommand, output: Outp
         Ok((CommandPod::open(installation, command.needs, &|| signals.take())?, signals))
     };
     match open() {
-        Err(error) => print_error(output, &error.safe("The command has not begun"), REFUSED),
+        Err(error) => Stop::new(output, error.safe("The command has not begun"), REFUSED).into(),
         Ok((pod, signals)) => pod
             .run(&command.words, &|| signals.take())
-            .unwrap_or_else(|error| print_error(output, &error, code_of_failure)),
+            .unwrap_or_else(|error| Stop::new(output, error, code_of_failure).into()),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
@@ -13,6 +14,7 @@ use tokio::task::JoinSet;
 use tonic::codegen::http::uri::InvalidUri;
 use tonic::transport::{Channel, Endpoint, Uri};
 
+use super::Disconnection;
 use super::{Address, AddressError, CallError, Config, Deadline};
 use crate::connection::{Connection, Connector};
 
@@ -47,6 +49,39 @@ pub enum ConnectError {
     NoResponse(Duration),
 }
 
+impl ConnectError {
+    /// The cause without Go's wording.
+    pub fn plain_cause(&self) -> String {
+        match self {
+            Self::Address(error) => error.to_string(),
+            Self::Authority { authority, source } => format!("address {authority}: {source}"),
+            Self::Unreachable { source, .. } if source.raw_os_error().is_some() => os_error(source),
+            Self::Unreachable { address, source } => {
+                format!("cannot resolve the host name {}", lookup_text(address, source))
+            }
+            Self::TimedOut(_) => "the connection attempt timed out".into(),
+            Self::Tls(error) => error.plain_cause(),
+            Self::Transport(error) => {
+                Self::find_in(root_cause(error)).map_or_else(|| self.to_string(), Self::plain_cause)
+            }
+            Self::Broken(_) | Self::NotHttp | Self::NoResponse(_) => self.to_string(),
+        }
+    }
+
+    pub(super) fn is_refused(&self) -> bool {
+        match self {
+            Self::Unreachable { source, .. } => source.kind() == io::ErrorKind::ConnectionRefused,
+            Self::Transport(error) => Self::find_in(root_cause(error)).is_some_and(Self::is_refused),
+            _ => false,
+        }
+    }
+
+    /// The error of a connector, as tonic passes it on.
+    pub(super) fn find_in<'a>(cause: &'a (dyn Error + 'static)) -> Option<&'a Self> {
+        cause.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref()
+    }
+}
+
 /// Connects to the first endpoint that responds. Retries until the deadline.
 ///
 /// # Errors
@@ -70,7 +105,7 @@ pub(super) async fn any(config: &Config, deadline: Deadline) -> Result<Channel, 
 }
 
 /// Tries all endpoints once.
-async fn first(config: &Config, last_error: &mut Option<String>) -> Option<Channel> {
+async fn first(config: &Config, last_error: &mut Option<Arc<Disconnection>>) -> Option<Channel> {
     let mut dials = JoinSet::new();
     for address in &config.endpoints {
         let address = address.clone();
@@ -80,7 +115,7 @@ async fn first(config: &Config, last_error: &mut Option<String>) -> Option<Chann
     while let Some(dialled) = dials.join_next().await {
         match dialled {
             Ok(Ok(channel)) => return Some(channel),
-            Ok(Err(error)) => *last_error = Some(format!("connection error: desc = \"transport: {error}\"")),
+            Ok(Err(error)) => *last_error = Some(Disconnection::of_dial(&error)),
             Err(_) => {}
         }
     }
@@ -164,13 +199,14 @@ fn refusal(address: &Address, error: &io::Error) -> String {
     match error.raw_os_error() {
         Some(_) => dial_text(address, &format!("connect: {}", os_error(error))),
         // Name resolution errors of the C library have no OS error code.
-        None => {
-            let host = address.host_port().map_or(address.dialled(), |(host, _)| host);
-            let unknown = error.to_string().contains("not known");
-            let why = if unknown { "no such host".into() } else { os_error(error) };
-            format!("Error while dialing dial tcp: lookup {host}: {why}")
-        }
+        None => format!("Error while dialing dial tcp: lookup {}", lookup_text(address, error)),
     }
+}
+
+fn lookup_text(address: &Address, error: &io::Error) -> String {
+    let host = address.host_port().map_or(address.dialled(), |(host, _)| host);
+    let why = if error.to_string().contains("not known") { "no such host".into() } else { os_error(error) };
+    format!("{host}: {why}")
 }
 
 /// The error that explains a failed connection: the last of the sources, or a [`ConnectError`], which describes its own.

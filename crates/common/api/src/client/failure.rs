@@ -1,23 +1,71 @@
 //! Errors of calls, in the two formats of etcd's client.
 
+use std::sync::Arc;
+
 use tonic::{Code, Status};
 
-use super::root_cause;
+use super::{ConnectError, root_cause};
 
 /// Why a call has no response.
 #[derive(Clone, Debug)]
 pub enum CallError {
     /// The deadline passed. Has the last connection error if that was the cause.
-    Deadline(Option<String>),
+    Deadline(Option<Arc<Disconnection>>),
     /// The server returned an error.
     Status(Status),
     /// The connection broke before the response arrived; the server may have processed the request.
-    Broken(String),
+    Broken(Arc<Disconnection>),
     /// The request could not be sent (invalid certificate or address).
     Local(String),
 }
 
+/// Why there is no connection.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Disconnection {
+    /// In the words of etcd's Go client.
+    pub wire_text: String,
+    /// In plain words.
+    pub plain: String,
+    /// Whether nothing listens at the address.
+    pub is_refused: bool,
+}
+
+impl Disconnection {
+    /// A failed attempt to connect.
+    pub(super) fn of_dial(error: &ConnectError) -> Arc<Self> {
+        let wire_text = format!("connection error: desc = \"transport: {error}\"");
+        Arc::new(Self { wire_text, plain: error.plain_cause(), is_refused: error.is_refused() })
+    }
+
+    /// A connection that has ended. Go says `EOF` if the server has closed it.
+    fn of_end(cause: &(dyn std::error::Error + 'static)) -> Arc<Self> {
+        let dial = ConnectError::find_in(cause);
+        let (text, plain) = match cause.to_string() {
+            text if text.contains("broken pipe") || text.contains("unexpected end of file") => {
+                ("EOF".to_owned(), "the server closed the connection".to_owned())
+            }
+            text => (text.clone(), dial.map_or(text, ConnectError::plain_cause)),
+        };
+        let is_refused = dial.is_some_and(ConnectError::is_refused);
+        Arc::new(Self { wire_text: format!("error reading from server: {text}"), plain, is_refused })
+    }
+}
+
 impl CallError {
+    /// A stream that has ended, for this cause.
+    pub fn broken(cause: impl Into<String>) -> Self {
+        let plain = cause.into();
+        Self::Broken(Arc::new(Disconnection { wire_text: plain.clone(), plain, is_refused: false }))
+    }
+
+    /// Why there is no connection, if that is the cause.
+    pub fn disconnection(&self) -> Option<&Disconnection> {
+        match self {
+            CallError::Deadline(Some(cause)) | CallError::Broken(cause) => Some(cause),
+            CallError::Deadline(None) | CallError::Status(_) | CallError::Local(_) => None,
+        }
+    }
+
     /// The server's status code, if it returned one.
     pub fn code(&self) -> Option<Code> {
         match self {
@@ -49,7 +97,8 @@ impl CallError {
         match self {
             CallError::Status(status) => status.message(),
             CallError::Deadline(_) => "context deadline exceeded",
-            CallError::Broken(text) | CallError::Local(text) => text,
+            CallError::Broken(cause) => &cause.wire_text,
+            CallError::Local(text) => text,
         }
     }
 
@@ -58,14 +107,15 @@ impl CallError {
         match self {
             CallError::Deadline(Some(last_error)) => {
                 format!(
-                    "rpc error: code = DeadlineExceeded desc = latest balancer error: last connection error: {last_error}"
+                    "rpc error: code = DeadlineExceeded desc = latest balancer error: last connection error: {}",
+                    last_error.wire_text
                 )
             }
             CallError::Deadline(None) => "rpc error: code = DeadlineExceeded desc = context deadline exceeded".into(),
             CallError::Status(status) => {
                 format!("rpc error: code = {} desc = {}", code_name(status.code()), status.message())
             }
-            CallError::Broken(text) => format!("rpc error: code = Unavailable desc = {text}"),
+            CallError::Broken(cause) => format!("rpc error: code = Unavailable desc = {}", cause.wire_text),
             CallError::Local(text) => text.clone(),
         }
     }
@@ -100,17 +150,9 @@ impl From<Status> for CallError {
     /// A status with a source was created locally by a failed connection; any other came from the server.
     fn from(status: Status) -> CallError {
         match std::error::Error::source(&status).map(root_cause) {
-            Some(cause) => CallError::Broken(format!("error reading from server: {}", broken_text(cause))),
+            Some(cause) => CallError::Broken(Disconnection::of_end(cause)),
             None => CallError::Status(status),
         }
-    }
-}
-
-/// Why a connection ended: `EOF`, as in Go, if the server closed it.
-fn broken_text(cause: &(dyn std::error::Error + 'static)) -> String {
-    match cause.to_string() {
-        text if text.contains("broken pipe") || text.contains("unexpected end of file") => "EOF".into(),
-        text => text,
     }
 }
 

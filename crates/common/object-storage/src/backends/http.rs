@@ -18,7 +18,8 @@ pub(crate) const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').
 /// Percent-encoding for paths.
 pub(crate) const PATH: &AsciiSet = &QUERY.remove(b'/');
 /// Advice for servers with an untrusted certificate.
-const UNTRUSTED: &str = "set `ca-file` to the certificate (PEM) of the server or of the authority that signed it";
+const UNTRUSTED: &str = "set `ca-file` (in backup.yaml, `eyrie.storage.caCertPath`) to the certificate (PEM) of the server or \
+                         of the authority that signed it";
 
 /// Creates a client.
 ///
@@ -48,7 +49,7 @@ fn trust(ca_file: Option<&Path>, system_file: Option<&Path>) -> Result<rustls::C
     {
         return Ok(trust);
     }
-    Tls::trusting(ca_file).map_err(|error| StoreError::config(format!("`ca-file`: {error}")))
+    Tls::trusting(ca_file).map_err(|error| StoreError::config(format!("`ca-file` or `caCertPath`: {error}")))
 }
 
 /// Creates a client for services on this machine or in its cluster, which use plain HTTP without a proxy.

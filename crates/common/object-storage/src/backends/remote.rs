@@ -90,7 +90,7 @@ fn with_retries(once: &Operator, attempts: Attempts) -> (Operator, mpsc::Receive
         }
     };
     let mut layer = retries(&retry);
-    if link.throttling.is_outlasted(&retry) {
+    if retry.outlasts_throttling() {
         layer = layer.with_max_times(allowed + THROTTLED_MAX.div_duration_f64(retry.pauses().1) as usize);
     }
     (once.clone().layer(layer.with_notify(observe)), gave_up)

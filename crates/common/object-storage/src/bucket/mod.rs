@@ -55,7 +55,7 @@ pub use self::rate_limit::{Purpose, RateLimiter};
 pub use self::read::Reading;
 use self::retry::Attempts;
 pub use self::retry::RetryConfig;
-pub use self::throttling::{outlast_throttling, report_throttling};
+pub use self::throttling::report_throttling;
 pub use self::traffic::{CountedTraffic, Traffic};
 pub use self::updates::{newest_versions, updated_name};
 pub use self::write::{Created, Written};

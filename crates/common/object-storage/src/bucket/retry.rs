@@ -23,13 +23,16 @@ use crate::store_error::StoreError;
 pub struct RetryConfig {
     /// Number of attempts, including the first. Throttled attempts don't count: only `total-secs` limits them.
     pub attempts: u32,
-    /// Maximum total duration of all attempts in seconds. With the default, [long copies](super::outlast_throttling)
+    /// Maximum total duration of all attempts in seconds. With the default, long copies
     /// wait longer for an object store that throttles.
     pub total_secs: u64,
     /// Pause before the second attempt in milliseconds.
     pub pause_first_millis: u64,
     /// Longest pause between two attempts in milliseconds.
     pub pause_max_millis: u64,
+    /// Set by a command that copies much.
+    #[serde(skip)]
+    pub is_patient: bool,
 }
 
 impl Default for RetryConfig {
@@ -39,13 +42,20 @@ impl Default for RetryConfig {
             total_secs: limits::RETRY_TOTAL.as_secs(),
             pause_first_millis: limits::RETRY_PAUSE_FIRST.as_millis() as u64,
             pause_max_millis: limits::RETRY_PAUSE_MAX.as_millis() as u64,
+            is_patient: false,
         }
     }
 }
 
 impl RetryConfig {
     /// A single attempt.
-    pub const NONE: Self = Self { attempts: 1, total_secs: 60, pause_first_millis: 1, pause_max_millis: 1 };
+    pub const NONE: Self =
+        Self { attempts: 1, total_secs: 60, pause_first_millis: 1, pause_max_millis: 1, is_patient: false };
+
+    /// Whether a call waits for a throttling store for up to [`limits::THROTTLED_MAX`]. A limit of the user comes first.
+    pub(crate) fn outlasts_throttling(&self) -> bool {
+        self.is_patient && self.attempts > 1 && self.total_secs == limits::RETRY_TOTAL.as_secs()
+    }
 
     /// The first and the longest pause.
     pub(crate) fn pauses(&self) -> (Duration, Duration) {
@@ -102,7 +112,7 @@ impl Budget {
             && let Some(throttling) = self.throttling
         {
             throttling.note(&fault, &self.config, pause.min(limits::THROTTLED_MAX));
-            if throttling.is_outlasted(&self.config) && due <= limits::THROTTLED_MAX {
+            if self.config.outlasts_throttling() && due <= limits::THROTTLED_MAX {
                 // the store works, so earlier failures do not count either
                 (self.excused, self.counted) = (due, 0);
             }

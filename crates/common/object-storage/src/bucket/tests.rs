@@ -13,7 +13,7 @@ use crate::{Error, ErrorKind};
 
 /// An in-memory bucket with short retry pauses.
 fn hasty(attempts: u32) -> Bucket {
-    let retry = RetryConfig { attempts, total_secs: 60, pause_first_millis: 1, pause_max_millis: 2 };
+    let retry = RetryConfig { attempts, total_secs: 60, pause_first_millis: 1, pause_max_millis: 2, is_patient: false };
     let url = BucketUrl::parse("memory:").unwrap();
     Bucket::open(&BucketConfig { retry, timeout_secs: 1, ..BucketConfig::new(url) }).unwrap()
 }

@@ -2,7 +2,6 @@
 //!
 //! Only a response that says so counts as throttling. A store that is down ends a call within its retry budget.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -10,20 +9,13 @@ use tokio::time::Instant;
 
 use super::retry::{RetryConfig, within};
 use crate::limits::{
-    RETRY_TOTAL, THROTTLED_DELAY_HALF_LIFE, THROTTLED_DELAY_MAX, THROTTLING_ENDS_AFTER, THROTTLING_WARNING_AFTER,
+    THROTTLED_DELAY_HALF_LIFE, THROTTLED_DELAY_MAX, THROTTLING_ENDS_AFTER, THROTTLING_WARNING_AFTER,
     THROTTLING_WARNING_EVERY,
 };
 use crate::progress::Reporter;
 use crate::store_error::StoreError;
 
-static IS_PATIENT: AtomicBool = AtomicBool::new(false);
 static REPORTER: Mutex<Option<Reporter>> = Mutex::new(None);
-
-/// Lets each call of this process wait for a throttling store for up to [`crate::limits::THROTTLED_MAX`], unless its
-/// bucket has its own `retry.total-secs`. For commands that copy much; call it before a bucket is opened.
-pub fn outlast_throttling() {
-    IS_PATIENT.store(true, Ordering::Relaxed);
-}
 
 /// From now on, `reporter` gets the warnings of this process about stores that throttle.
 pub fn report_throttling(reporter: Reporter) {
@@ -34,7 +26,6 @@ pub fn report_throttling(reporter: Reporter) {
 #[derive(Debug)]
 pub(crate) struct Throttling {
     address: String,
-    is_patient: AtomicBool,
     period: Mutex<Option<Period>>,
 }
 
@@ -59,12 +50,7 @@ impl Period {
 
 impl Throttling {
     pub(super) fn new(address: String) -> Self {
-        Self { address, is_patient: AtomicBool::new(IS_PATIENT.load(Ordering::Relaxed)), period: Mutex::new(None) }
-    }
-
-    /// Whether calls with these settings wait until the throttling is over.
-    pub(crate) fn is_outlasted(&self, retry: &RetryConfig) -> bool {
-        self.is_patient.load(Ordering::Relaxed) && retry.attempts > 1 && retry.total_secs == RETRY_TOTAL.as_secs()
+        Self { address, period: Mutex::new(None) }
     }
 
     /// Notes a throttled response, after which its call pauses for `pause`. It doubles the delay of new calls.
@@ -82,7 +68,7 @@ impl Throttling {
         });
         period.delay = (period.delay_at(now) * 2).max(first / 10).min(longest.min(THROTTLED_DELAY_MAX));
         period.last = now;
-        if self.is_outlasted(retry) {
+        if retry.outlasts_throttling() {
             period.waits_until = period.waits_until.max(now.checked_add(pause));
         }
         let is_warned = now >= period.warning_due;
@@ -153,8 +139,8 @@ mod tests {
 
     fn open(name: &str, is_patient: bool, retry: RetryConfig) -> (Bucket, FaultInjector) {
         let url = BucketUrl::parse(&format!("memory:{name}")).unwrap();
+        let retry = RetryConfig { is_patient, ..retry };
         let bucket = Bucket::open(&BucketConfig { retry, ..BucketConfig::new(url) }).unwrap();
-        bucket.shared.link.throttling.is_patient.store(is_patient, Ordering::Relaxed);
         FaultInjector::over(&bucket)
     }
 

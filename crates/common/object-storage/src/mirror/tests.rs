@@ -16,7 +16,8 @@ use crate::progress::{self, Reporter};
 use crate::testing::faults::{Fault, FaultInjector};
 
 fn hasty() -> Bucket {
-    let retry = RetryConfig { attempts: 4, total_secs: 60, pause_first_millis: 1, pause_max_millis: 2 };
+    let retry =
+        RetryConfig { attempts: 4, total_secs: 60, pause_first_millis: 1, pause_max_millis: 2, is_patient: false };
     let url = BucketUrl::parse("memory:").unwrap();
     Bucket::open(&BucketConfig { retry, timeout_secs: 1, parallel: 4, ..BucketConfig::new(url) }).unwrap()
 }

@@ -105,7 +105,8 @@ impl Doubts {
     pub fn add_documents(&mut self, references: &References, catalog: &Catalog) {
         for unparsed in references.unparsed_keys() {
             let UnparsedKey::Document { path, what } = unparsed else { continue };
-            for id in list_decimals(path.as_bytes()).map(CollectionId).filter(|id| catalog.collections.contains_key(id)) {
+            for id in list_decimals(path.as_bytes()).map(CollectionId).filter(|id| catalog.collections.contains_key(id))
+            {
                 self.add(id, Doubt::Document { path: path.clone(), what: what.clone() });
             }
         }

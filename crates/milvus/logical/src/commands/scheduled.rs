@@ -3,13 +3,11 @@
 //! The backups to delete are determined first, from names and times only: see `expired`.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_basics::{Period, UnixMillis};
-use eyrie_milvus_formats::logical::{BackupName, Filter};
+use eyrie_milvus_formats::logical::{BackupName, Filter, LogicalSection};
 use eyrie_object_storage::progress::Reporter;
-use serde::{Deserialize, Serialize};
 
 use super::create::{self, Format};
 use crate::clients::Clients;
@@ -17,95 +15,16 @@ use crate::config::{ConfigSources, Settings, read};
 use crate::repository::store::{State, Store};
 use crate::{Error, ErrorKind, Result};
 
-/// The section `logical` in eyrie.yaml.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub struct LogicalSection {
-    /// Path of a milvus-backup configuration file, v1 or v2.
-    pub config: PathBuf,
-    /// Name prefix; only backups with this prefix are ever deleted.
-    #[serde(default = "prefix")]
-    pub prefix: String,
-    /// Collections, in the syntax of `--filter`; empty selects all.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub filter: String,
-    /// Whether to reference unchanged rows of the newest backup instead of copying them.
-    #[serde(default)]
-    pub incremental: bool,
-    /// With `incremental`: interval between full backups.
-    #[serde(default = "whole_every")]
-    pub whole_every: Period,
-    /// Whether to include users and roles.
-    #[serde(default)]
-    pub rbac: bool,
-    /// Number of newest backups to keep regardless of their age.
-    #[serde(default = "keep_last")]
-    pub keep_last: usize,
-    /// Minimum age before a backup is deleted.
-    #[serde(default = "keep")]
-    pub keep: Period,
-}
-
-fn prefix() -> String {
-    "regular".into()
-}
-
-fn whole_every() -> Period {
-    Period::days(7)
-}
-
-fn keep_last() -> usize {
-    3
-}
-
-fn keep() -> Period {
-    Period::days(14)
-}
-
-impl LogicalSection {
-    /// Validates the section.
-    ///
-    /// # Errors
-    /// [`ErrorKind::Config`] with the invalid setting.
-    pub fn check(&self) -> Result<()> {
-        let invalid = |what: String| Error::new(ErrorKind::Config, what);
-        if self.keep_last == 0 {
-            return Err(invalid(
-                "`logical.keep-last` is 0, but must be at least 1: the newest backup is never deleted".into(),
-            ));
-        }
-        self.name_at(UnixMillis(0)).map_err(|why| invalid(format!("`logical.prefix`: {}", why.what)))?;
-        Filter::parse(&self.filter).map(drop).map_err(|why| invalid(format!("`logical.filter`: {why}")))
-    }
-
-    /// Reads the referenced configuration file; returns the settings and warnings for the user.
-    ///
-    /// # Errors
-    /// The file can't be read or is invalid.
-    pub fn settings(&self) -> Result<(Settings, Vec<String>)> {
-        let wrong = |error: Error| {
-            Error::new(ErrorKind::Request, &error.what).advise("correct `logical.config`").caused_by(error)
-        };
-        let sources = ConfigSources::load(Some(&self.config), "", Vec::new());
-        let read = sources.and_then(|sources| read(&sources)).map_err(wrong)?;
-        Ok((read.settings, read.warnings))
-    }
-
-    /// A name like `regular_20261122_023000`.
-    fn name_at(&self, now: UnixMillis) -> Result<BackupName> {
-        let at = now.date_time().unwrap_or_default();
-        let name = BackupName::parse(&format!("{}_{}", self.prefix, at.format("%Y%m%d_%H%M%S")));
-        name.map_err(|why| Error::invalid(why).advise("correct `logical.prefix`"))
-    }
-
-    /// Whether the schedule created this backup; others are never deleted.
-    fn is_own(&self, name: &BackupName) -> bool {
-        let time = name.as_str().strip_prefix(&self.prefix).and_then(|rest| rest.strip_prefix('_'));
-        time.is_some_and(|time| {
-            let digits = |text: &str, len: usize| text.len() == len && text.bytes().all(|c| c.is_ascii_digit());
-            time.split_once('_').is_some_and(|(day, clock)| digits(day, 8) && digits(clock, 6))
-        })
-    }
+/// Reads the configuration file of the section; returns the settings and warnings for the user.
+///
+/// # Errors
+/// The file can't be read or is invalid.
+pub fn read_settings(section: &LogicalSection) -> Result<(Settings, Vec<String>)> {
+    let wrong =
+        |error: Error| Error::new(ErrorKind::Request, error.what()).advise("correct `logical.config`").caused_by(error);
+    let sources = ConfigSources::load(Some(&section.config), "", Vec::new());
+    let read = sources.and_then(|sources| read(&sources)).map_err(wrong)?;
+    Ok((read.settings, read.warnings))
 }
 
 /// Result of a scheduled run.
@@ -127,7 +46,7 @@ pub struct ScheduledRun {
 /// No backup was taken.
 #[boxed(?Send)]
 pub async fn run(section: &LogicalSection, reporter: &Reporter) -> Result<ScheduledRun> {
-    let (settings, warnings) = section.settings()?;
+    let (settings, warnings) = read_settings(section)?;
     warnings.into_iter().for_each(|warning| reporter.warn(warning));
     let clients = Clients::open(&settings).await?;
     let now = UnixMillis::now();
@@ -138,7 +57,7 @@ pub async fn run(section: &LogicalSection, reporter: &Reporter) -> Result<Schedu
     let options = create::Options {
         // Incremental backups require binlogs.
         format: if section.incremental { Format::Binlog } else { Format::Auto },
-        name: Some(section.name_at(now)?),
+        name: Some(section.name_at(now).map_err(|why| Error::invalid(why).advise("correct `logical.prefix`"))?),
         filter: Filter::parse(&section.filter)
             .map_err(|error| Error::invalid(error).advise("correct `logical.filter`"))?,
         rbac: section.rbac,
@@ -289,7 +208,7 @@ mod tests {
         }
         assert!(own("nightly_20261122_010203"));
         let none = LogicalSection { keep_last: 0, ..section.clone() };
-        assert!(none.check().unwrap_err().what.contains("keep-last"));
-        assert!(LogicalSection { prefix: "1x".into(), ..section }.check().unwrap_err().what.contains("prefix"));
+        assert!(none.check().unwrap_err().contains("keep-last"));
+        assert!(LogicalSection { prefix: "1x".into(), ..section }.check().unwrap_err().contains("prefix"));
     }
 }

@@ -238,7 +238,7 @@ fn each_cloud_is_asked_for_its_own_identity_or_none() {
         assert!(keys.unwrap().config.access_key.is_some());
     }
     let by_variable = given("minio: { storageType: hwc }", &[("MINIO_USE_IAM", "true")], &[]).unwrap_err();
-    assert!(by_variable.what.starts_with(&phrase!("variable_is_named", "MINIO_USE_IAM")), "{by_variable}");
+    assert!(by_variable.what().starts_with(&phrase!("variable_is_named", "MINIO_USE_IAM")), "{by_variable}");
     let azure = storage("minio: { storageType: azure, useIAM: true, accessKeyID: account }").unwrap();
     assert!(azure.config.access_key.is_some() && azure.config.secret_key.is_none());
     let own = "minio: { storageType: aws, useIAM: true, backupStorageType: ali, backupAccessKeyID: a, backupSecretAccessKey: b }";

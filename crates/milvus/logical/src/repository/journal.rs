@@ -24,9 +24,9 @@ use futures::{StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 
 use crate::repository::checksums::short_hash;
-use crate::repository::lock::{LockGuard, LockRecord, Unclaimed};
 use crate::repository::{delete_in_order, list_folders, read_record};
 use crate::{Error, ErrorKind, Result, locked};
+use eyrie_object_storage::lock::{LockGuard, LockRecord};
 
 /// Folder of all journals, relative to the backup folder.
 pub(crate) const FOLDER: &str = "eyrie/restores";
@@ -150,9 +150,9 @@ impl Journal {
     /// Another restore holds the lock, or the storage failed.
     pub(crate) async fn claim(&self, target: &CollectionName, reporter: &Reporter) -> Result<Option<LockGuard>> {
         let busy = |writer: &str| Error::new(ErrorKind::Exists, format!("{target} is being restored by {writer}"));
-        match LockGuard::take(&self.bucket, WORKING, busy).await {
-            Ok(claim) => Ok(Some(claim)),
-            Err(Unclaimed::Store(error)) if error.kind == storage::ErrorKind::Denied => {
+        match LockGuard::take(&self.bucket, WORKING).await {
+            Ok(claim) => claim.map(Some).map_err(|taken| busy(&taken.0)),
+            Err(error) if error.kind == storage::ErrorKind::Denied => {
                 reporter.warn(format!(
                     "cannot write to {}: if this restore is interrupted, it cannot be resumed and starts from the \
                      beginning",

@@ -4,7 +4,6 @@ pub(crate) mod checksums;
 pub(crate) mod exported;
 pub(crate) mod external;
 pub(crate) mod journal;
-pub mod lock;
 pub mod object_roots;
 pub(crate) mod saved_restore;
 pub(crate) mod sealing;

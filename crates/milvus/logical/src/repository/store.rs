@@ -13,11 +13,11 @@ use eyrie_object_storage::progress::Reporter;
 use futures::{StreamExt, TryStreamExt};
 
 use super::journal::{Unfinished, unfinished};
-use super::lock::{LockGuard, LockRecord};
 use super::{checksums, list_folders, read_optional, sealing};
 use crate::config::Settings;
 use crate::limits::META_LEN_MAX;
 use crate::{Error, ErrorKind, Result};
+use eyrie_object_storage::lock::{LockGuard, LockRecord};
 
 /// Folders with row data in a backup folder: copied binlogs and snapshot exports.
 pub(crate) const ROWS: [&str; 2] = ["binlogs/", "bundle/"];
@@ -406,7 +406,7 @@ impl Store {
             return Err(finished());
         }
         let busy = |writer: &str| taken(format!("the backup {name} is being written by {writer}"));
-        let claim = LockGuard::take(&self.bucket, &name.working(), busy).await?;
+        let claim = LockGuard::take(&self.bucket, &name.working()).await?.map_err(|taken| busy(&taken.0))?;
         // The previous owner may have completed the backup.
         if self.exists(name).await? {
             claim.give_back().await?;

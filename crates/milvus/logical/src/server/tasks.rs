@@ -23,10 +23,10 @@ use tokio::sync::{Mutex, oneshot, watch};
 
 use super::Failure;
 use crate::limits::TASKS_KEPT;
-use crate::repository::lock::{LockGuard, LockRecord};
 use crate::repository::read_record;
 use crate::repository::saved_restore::TaskId;
 use crate::{Error, ErrorKind, Result};
+use eyrie_object_storage::lock::{LockGuard, LockRecord};
 
 /// Folder in the backup storage; not a valid name of a backup.
 const FOLDER: &str = "_tasks";
@@ -115,10 +115,9 @@ impl Tasks {
     pub(super) async fn open(bucket: &Bucket) -> Result<(Tasks, LockGuard)> {
         let bucket = bucket.below(FOLDER)?;
         let server = ids::random_hex(8);
-        let taken = |_: &str| {
-            Error::new(ErrorKind::Exists, "another server has the same random name").advise("restart the server")
-        };
-        let claim = LockGuard::take(&bucket, &server_key(&server), taken).await?;
+        let taken =
+            |_| Error::new(ErrorKind::Exists, "another server has the same random name").advise("restart the server");
+        let claim = LockGuard::take(&bucket, &server_key(&server)).await?.map_err(taken)?;
         Ok((Tasks { bucket, server, tasks: Arc::default(), beginning: Arc::default() }, claim))
     }
 

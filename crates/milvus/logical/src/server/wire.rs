@@ -272,7 +272,7 @@ impl RestoreSelection {
 
 /// Settings with another backup location; an empty name keeps the current value.
 pub(super) fn elsewhere(settings: &Settings, bucket: &str, root: &str) -> Result<Settings> {
-    let backup = settings.backup.moved_to(bucket, root).map_err(|error| wrong(error.what))?;
+    let backup = settings.backup.moved_to(bucket, root).map_err(|error| wrong(error.what()))?;
     Ok(Settings { backup, ..settings.clone() })
 }
 

@@ -97,5 +97,5 @@ async fn a_target_name_that_is_an_alias_is_refused_by_the_dry_run() {
     let name = BackupName::parse("one").unwrap();
     let error = restore::plan(&world.clients, &world.settings, &name, &suffix("_r")).await.unwrap_err();
 
-    assert_says!(error.what, "target_is_an_alias", "default.birds_r", "birds");
+    assert_says!(error.what(), "target_is_an_alias", "default.birds_r", "birds");
 }

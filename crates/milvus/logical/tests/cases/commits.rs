@@ -6,6 +6,7 @@ use eyrie_milvus_formats::salvage::PrimaryKey;
 use eyrie_milvus_logical::create::{self, Format};
 use eyrie_milvus_logical::restore::Options;
 use eyrie_test_support::{assert_says, phrase, says};
+use eyrie_text::ArchiveFlags;
 
 use super::newer::rows;
 use crate::environment::{record_warnings, suffix, world_of_version};
@@ -64,7 +65,7 @@ async fn a_resumed_import_must_add_the_rows_that_the_first_run_has_selected() {
         let failed = world.restore("one", &options).await.unwrap().failed;
 
         assert_eq!(failed.len(), usize::from(is_blind), "{failed:?}");
-        assert!(failed.iter().all(|(_, failure)| says!(failure.what, "expected_rows", 1)), "{failed:?}");
+        assert!(failed.iter().all(|(_, failure)| says!(failure.what(), "expected_rows", 1)), "{failed:?}");
     }
 }
 
@@ -99,7 +100,7 @@ async fn a_forgotten_import_into_an_existing_collection_is_repeated_in_a_new_one
     let options = Options { skip_create_collection: true, ..Options::default() };
     let failed = world.restore("one", &options).await.unwrap().failed;
 
-    assert!(failed[0].1.next_step().ends_with("without --skip_create_collection"), "{failed:?}");
+    assert!(failed[0].1.next_step(ArchiveFlags::NONE).ends_with("without --skip_create_collection"), "{failed:?}");
 }
 
 #[tokio::test]

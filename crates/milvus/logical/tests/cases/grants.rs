@@ -33,7 +33,7 @@ async fn refused_grant_costs_no_collection_and_no_other_grant() {
 
     let error = world.restore("one", &restore::Options { rbac: true, ..suffix("_r") }).await.unwrap_err();
 
-    assert_says!(error.what, "grant_is_named", "Unknown", "*", "keeper");
+    assert_says!(error.what(), "grant_is_named", "Unknown", "*", "keeper");
     assert_eq!(world.fake_milvus.privileges(), ["Query", "Search"]);
     assert_eq!(world.fake_milvus.rows()["birds_r"], 4);
 }

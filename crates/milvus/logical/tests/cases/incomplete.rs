@@ -7,6 +7,7 @@ use eyrie_milvus_logical::{ErrorKind, restore, verify};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_test_support::{assert_says, phrase};
+use eyrie_text::ArchiveFlags;
 use futures::TryStreamExt;
 
 use crate::environment::{World, world};
@@ -102,7 +103,7 @@ async fn assert_replacement_is_refused(world: &World, fault: &str) {
     let options = restore::Options { drop_exist_collection: true, ..restore::Options::default() };
     let error = world.restore("one", &options).await.unwrap_err();
     assert_eq!(error.kind, ErrorKind::Damaged);
-    assert!(error.what.contains(fault) && error.next_step().contains("verify -n one"), "{error}");
+    assert!(error.what().contains(fault) && error.next_step(ArchiveFlags::NONE).contains("verify -n one"), "{error}");
     assert_eq!(world.fake_milvus.rows(), before);
 
     let name = BackupName::parse("one").unwrap();

@@ -8,6 +8,7 @@ use eyrie_milvus_logical::store::State;
 use eyrie_milvus_logical::{Error, ErrorKind, restore};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_test_support::{assert_says, phrase};
+use eyrie_text::ArchiveFlags;
 use futures::TryStreamExt;
 
 use crate::environment::{World, suffix, world};
@@ -23,7 +24,10 @@ fn check(told: Vec<Mistake<'_>>) {
         for word in words {
             assert!(said.contains(word), "{mistake}: `{word}` is not in\n{said}");
         }
-        assert!(failure.next_step().len() > 10 && !failure.next_step().ends_with('.'), "{mistake}: {said}");
+        assert!(
+            failure.next_step(ArchiveFlags::NONE).len() > 10 && !failure.next_step(ArchiveFlags::NONE).ends_with('.'),
+            "{mistake}: {said}"
+        );
         assert!(!said.contains("canary"), "{mistake} tells a secret: {said}");
     }
 }

@@ -7,6 +7,7 @@ use eyrie_milvus_logical::{ErrorKind, Result};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::testing::faults::FaultInjector;
 use eyrie_test_support::{assert_says, says};
+use eyrie_text::ArchiveFlags;
 use futures::TryStreamExt;
 
 use crate::environment::{World, suffix, until, world, world_of};
@@ -59,8 +60,11 @@ impl After {
         match unsure {
             None => self.gone_on += 1,
             Some(failure) => {
-                let says = failure.kind == ErrorKind::Exists && says!(failure.what, "outcome_is_unknown");
-                assert!(says && failure.next_step().contains("--drop_exist_collection"), "{place}: {failure}");
+                let says = failure.kind == ErrorKind::Exists && says!(failure.what(), "outcome_is_unknown");
+                assert!(
+                    says && failure.next_step(ArchiveFlags::NONE).contains("--drop_exist_collection"),
+                    "{place}: {failure}"
+                );
                 self.refused += 1;
                 let replace =
                     restore::Options { drop_exist_collection: true, skip_create_collection: false, ..options.clone() };
@@ -126,7 +130,7 @@ async fn filling_is_killed_at_every_call_to_milvus() {
                 assert_eq!(world.fake_milvus.rows()["birds_r"], 18, "call {number}");
                 assert_nothing_is_left(&world).await;
             }
-            Some((_, why)) => assert_says!(why.what, "outcome_is_unknown"),
+            Some((_, why)) => assert_says!(why.what(), "outcome_is_unknown"),
         }
     }
     assert!(gone_on > 5, "{gone_on}");
@@ -154,7 +158,7 @@ async fn restore_is_killed_at_every_call_to_the_bucket() {
             match world.restore("one", &suffix("_r")).await {
                 Ok(restored) => assert_eq!(restored.done[0].1, 9, "call {number}"),
                 Err(failure) => {
-                    assert_says!(failure.what, "collection_exists", "default.birds_r")
+                    assert_says!(failure.what(), "collection_exists", "default.birds_r")
                 }
             }
             continue;
@@ -242,10 +246,10 @@ async fn two_restores_do_not_fill_one_collection() {
         world.fake_milvus.hold(6, Held::Before).await;
         let busy = world.restore("one", &options).await.unwrap_err();
         assert_eq!(busy.kind, ErrorKind::Exists, "{busy}");
-        assert_says!(busy.what, "restorer_is_named");
+        assert_says!(busy.what(), "restorer_is_named");
         let name = BackupName::parse("one").unwrap();
         let kept = world.clients.store.plan_delete(&name).await.unwrap_err();
-        assert_says!(kept.what, "backup_is_in_use");
+        assert_says!(kept.what(), "backup_is_in_use");
     };
     tokio::select! {
         _ = first => panic!("it was not held"),

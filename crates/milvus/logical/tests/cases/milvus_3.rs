@@ -10,6 +10,7 @@ use eyrie_milvus_logical::ErrorKind;
 use eyrie_milvus_logical::config::Provider;
 use eyrie_milvus_logical::restore::{self, Options};
 use eyrie_test_support::assert_says;
+use eyrie_text::ArchiveFlags;
 use futures::TryStreamExt;
 
 use crate::environment::{World, suffix, world_of_version};
@@ -43,7 +44,7 @@ async fn after_a_drop_of_a_field_the_id_of_the_dynamic_field_is_not_guessed() {
 
     world.settings.milvus.management = format!("{}/absent", world.settings.milvus.rest);
     let failure = world.create("one").await.unwrap_err();
-    assert!(failure.next_step().contains("milvus.management.endpoint"), "{failure}");
+    assert!(failure.next_step(ArchiveFlags::NONE).contains("milvus.management.endpoint"), "{failure}");
 
     world.settings.milvus.management = world.settings.milvus.rest.clone();
     let schema = world.create("two").await.unwrap().info.collection_backups.remove(0).schema.unwrap();
@@ -121,10 +122,10 @@ async fn a_dropped_json_field_is_not_restored_as_the_dynamic_one() {
 
     let failure = world.restore("one", &suffix("_r")).await.unwrap_err();
 
-    assert_says!(failure.what, "field_ids", "[102, 103]");
+    assert_says!(failure.what(), "field_ids", "[102, 103]");
     let name = BackupName::parse("one").unwrap();
     let dry_run = restore::plan(&world.clients, &world.settings, &name, &suffix("_r")).await;
-    assert_eq!(dry_run.err().map(|failure| failure.what), Some(failure.what));
+    assert_eq!(dry_run.err().map(|failure| failure.what()), Some(failure.what()));
     assert!(!world.fake_milvus.rows().contains_key("birds_r"));
 }
 
@@ -143,7 +144,7 @@ async fn encrypted_column_groups_are_refused_for_local_storage_before_anything_i
 
     let failure = world.restore("one", &suffix("_r")).await.unwrap_err();
 
-    assert_says!(failure.what, "local_storage_cannot_import");
+    assert_says!(failure.what(), "local_storage_cannot_import");
     assert!(!world.fake_milvus.rows().contains_key("birds_r"));
 }
 
@@ -156,7 +157,7 @@ async fn namespaces_are_not_lost_in_a_backup_of_binlogs() {
     let failure = world.create("one").await.unwrap_err();
 
     assert_eq!(failure.kind, ErrorKind::Unsupported, "{failure}");
-    assert_says!(failure.what, "has_namespaces");
+    assert_says!(failure.what(), "has_namespaces");
 }
 
 #[tokio::test]
@@ -181,6 +182,6 @@ async fn a_property_that_the_restore_of_an_export_has_lost_is_reported() {
     let restored = world.restore("one", &suffix("_r")).await.unwrap();
 
     let (_, failure) = &restored.failed[0];
-    assert_says!(failure.what, "set_property", TTL, 60);
+    assert_says!(failure.what(), "set_property", TTL, 60);
     assert_eq!(world.fake_milvus.rows()["birds_r"], 4);
 }

@@ -55,7 +55,7 @@ async fn collections_move_and_the_source_stays() {
 
     // Taken names are detected before anything is copied.
     let why = moved(&from, &to, &options).await.unwrap_err();
-    assert!(why.kind == ErrorKind::Exists && why.what.contains("default.birds"), "{why}");
+    assert!(why.kind == ErrorKind::Exists && why.what().contains("default.birds"), "{why}");
     assert_eq!(backups(&to).await, 0);
     let renames = Renames::parse("", "_again").unwrap();
     let again = Options {
@@ -99,7 +99,7 @@ async fn a_move_is_killed_at_every_call_to_either_milvus() {
                 gone_on += 1;
             } else {
                 unsure += 1;
-                assert_says!(again.restored.failed[0].1.what, "outcome_is_unknown");
+                assert_says!(again.restored.failed[0].1.what(), "outcome_is_unknown");
                 let drop = restore::Options { drop_exist_collection: true, ..restore::Options::default() };
                 let again = moved(&from, &to, &Options { restore: drop, ..Options::default() }).await.unwrap();
                 assert!(again.is_whole(), "{name}: {again:?}");

@@ -8,6 +8,7 @@ use eyrie_milvus_logical::restore::{self, Changes, Single, Without};
 use eyrie_milvus_logical::{ErrorKind, verify};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_test_support::{assert_says, says};
+use eyrie_text::ArchiveFlags;
 use futures::{StreamExt, TryStreamExt, future, stream};
 
 use crate::environment::{World, suffix, until, world_of_version};
@@ -84,7 +85,9 @@ async fn milvus_exports_and_takes_back_what_it_exported() {
     let name = BackupName::parse("one").unwrap();
     let why = restore::restore(&clients, &world.settings, &name, &suffix("_u"), &Reporter::none()).await.unwrap_err();
     assert!(
-        why.kind == ErrorKind::Unsupported && why.what.contains("2.6.20") && why.next_step().contains("binlog"),
+        why.kind == ErrorKind::Unsupported
+            && why.what().contains("2.6.20")
+            && why.next_step(ArchiveFlags::NONE).contains("binlog"),
         "{why}"
     );
 }
@@ -167,7 +170,7 @@ async fn several_segments_come_in_one_import_and_each_is_counted() {
     world.fake_milvus.ignores_deletes();
     let restored = world.restore("one", &suffix("_s")).await.unwrap();
     let (_, why) = &restored.failed[0];
-    assert_says!(why.what, "other_segments", 1);
+    assert_says!(why.what(), "other_segments", 1);
 }
 
 #[tokio::test]
@@ -269,8 +272,11 @@ async fn interrupt_and_restore(number: usize, held: Held) -> Option<bool> {
     match &repeated {
         Ok(restored) => assert!(restored.failed.is_empty(), "{held:?} {number}: {:?}", restored.failed),
         Err(failure) => {
-            let says = says!(failure.what, "may_be_left_over");
-            assert!(says && failure.next_step().contains("--drop_exist_collection"), "{held:?} {number}: {failure}");
+            let says = says!(failure.what(), "may_be_left_over");
+            assert!(
+                says && failure.next_step(ArchiveFlags::NONE).contains("--drop_exist_collection"),
+                "{held:?} {number}: {failure}"
+            );
             let replace = restore::Options { drop_exist_collection: true, ..suffix("_r") };
             assert!(world.restore("one", &replace).await.unwrap().failed.is_empty());
         }

@@ -50,5 +50,5 @@ async fn hidden_collection_is_not_called_an_alias() {
 
     let error = world.restore("one", &Options::default()).await.unwrap_err();
 
-    assert_says!(error.what, "target_is_hidden", "default.birds");
+    assert_says!(error.what(), "target_is_hidden", "default.birds");
 }

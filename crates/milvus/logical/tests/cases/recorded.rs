@@ -86,8 +86,8 @@ async fn one_deleted_row_too_many_in_column_groups_is_noticed() {
     let restored = world.restore("one", &suffix("_r")).await.unwrap();
 
     let (_, failure) = restored.failed.iter().find(|(name, _)| name.name == "notes_r").unwrap();
-    assert_says!(failure.what, "imported_rows", 8);
-    assert!(failure.what.ends_with(&phrase!("expected_rows", 7)), "{failure}");
+    assert_says!(failure.what(), "imported_rows", 8);
+    assert!(failure.what().ends_with(&phrase!("expected_rows", 7)), "{failure}");
 }
 
 #[tokio::test]

@@ -38,7 +38,7 @@ async fn failed_import_or_wrong_count_leaves_the_existing_collection() {
 
         let restored = world.restore("one", &replacing()).await.unwrap();
 
-        assert_says!(restored.failed[0].1.what, "collection_is_unchanged", "default.birds");
+        assert_says!(restored.failed[0].1.what(), "collection_is_unchanged", "default.birds");
         assert_eq!(world.fake_milvus.rows(), [("birds".to_owned(), 20)].into());
         assert_nothing_is_left(&world).await;
     }

@@ -8,6 +8,7 @@ use eyrie_milvus_logical::store::{State, Store};
 use eyrie_milvus_logical::{ErrorKind, verify};
 use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
 use eyrie_object_storage::progress::Reporter;
+use eyrie_text::ArchiveFlags;
 use futures::TryStreamExt;
 
 use crate::environment::{World, suffix, world};
@@ -71,7 +72,7 @@ async fn only_the_private_key_opens_what_is_sealed() {
     for keys in [Identities::default(), other] {
         world.clients.store = world.with(&keys);
         let why = world.restore("one", &suffix("_r")).await.unwrap_err();
-        assert!(why.kind == ErrorKind::Denied && why.next_step().contains("--identity"), "{why}");
+        assert!(why.kind == ErrorKind::Denied && why.next_step(ArchiveFlags::NONE).contains("--identity"), "{why}");
         assert!(world.clients.store.read(&created.name).await.is_err());
     }
     assert_eq!(

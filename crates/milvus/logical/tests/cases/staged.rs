@@ -37,5 +37,5 @@ async fn partition_that_is_created_while_binlogs_are_staged_is_left_alone() {
 
     // Nobody is advised to drop the partition for rows that would be refused afterwards.
     world.fake_milvus.gets_other_vectors("birds");
-    assert_says!(milvus.inspect(&job).await.unwrap_err().what, "schema_differs");
+    assert_says!(milvus.inspect(&job).await.unwrap_err().what(), "schema_differs");
 }

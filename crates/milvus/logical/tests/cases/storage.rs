@@ -5,6 +5,7 @@ use eyrie_milvus_logical::Error;
 use eyrie_milvus_logical::config::{ConfigSources, read};
 use eyrie_object_storage::bucket::{Bucket, self_signed};
 use eyrie_object_storage::progress::Reporter;
+use eyrie_text::ArchiveFlags;
 use futures::TryStreamExt;
 
 use crate::environment::{suffix, world};
@@ -46,7 +47,8 @@ async fn untrusted_storage_names_the_setting_that_makes_it_trusted() {
     let settings = |set: &[String]| read(&ConfigSources { set: set.to_vec(), ..ConfigSources::default() }).unwrap();
 
     let failure = Error::from(settings(&set).settings.backup.open().unwrap().read("a").await.unwrap_err());
-    let advised = failure.next_step().split('`').nth(1).unwrap();
+    let next = failure.next_step(ArchiveFlags::NONE);
+    let advised = next.split("in backup.yaml, `").nth(1).unwrap().split('`').next().unwrap();
     set.push(format!("{advised}={}", certificate.display()));
 
     let trusting = settings(&set).settings;

@@ -95,6 +95,6 @@ async fn a_missing_file_of_long_texts_is_found_before_anything_is_created() {
 
     let error = world.restore("one", &Options::default()).await.unwrap_err();
 
-    assert_says!(error.what, "file_is_missing", ".vx", "default.birds");
+    assert_says!(error.what(), "file_is_missing", ".vx", "default.birds");
     assert!(world.fake_milvus.rows().is_empty());
 }

@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, Bytes};
 use eyrie_milvus_formats::wal::WoodpeckerFormat;
-use eyrie_text::command;
+use eyrie_text::command_name;
 
 use crate::input::Input;
 use crate::{Error, Result};
@@ -353,7 +353,7 @@ fn check_version(version: u16) -> Result<Option<String>> {
         format!(
             "Woodpecker's files have version {version}, which this release does not know. Their messages are archived, \
              but a restore writes an older version; test a restore with `{}`",
-            command!("drill --milvus COMMAND")
+            command_name!("drill --milvus COMMAND")
         )
     }))
 }

@@ -30,7 +30,6 @@ use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_paged::{PagedList, PagedSet};
-use eyrie_text::command;
 use futures::{StreamExt, TryStreamExt};
 
 use self::adopt::{Adoption, Candidates};
@@ -215,7 +214,7 @@ impl Reading {
         if !self.unconfirmed.is_empty() {
             text += &format!("; with content that cannot be confirmed: {}", self.unconfirmed.len());
         }
-        Some(format!("{text}. To see what can be restored: {list}", list = command!("list")))
+        Some(text)
     }
 
     /// Applies an index file, or returns what is wrong with it. `removed` has the expired objects that were not copied

@@ -32,7 +32,7 @@ use eyrie_catalog::retention::{self, ByUse, ExpirePlan, ObjectPlan, plan_objects
 use eyrie_catalog::{Catalog, Index, Policy, RecordBody, Seq, StoredPath, UnixMillis, WriterId, names};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::PagedList;
-use eyrie_text::{Advice, add_typed_flags, advice, command, error_message, safe_text};
+use eyrie_text::{Advice, ArchiveFlags, advice, command, error_message, safe_text};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -98,6 +98,13 @@ pub struct Gone {
 }
 
 impl Prepared {
+    /// Gives the commands in its text these flags.
+    #[must_use]
+    pub fn with_flags(self, flags: &ArchiveFlags) -> Self {
+        let objects_unknown = self.objects_advice.as_ref().map(|advice| advice.on(flags)).or(self.objects_unknown);
+        Self { objects_unknown, ..self }
+    }
+
     /// The names of the orphans; none if another process has made the plan.
     pub fn list_orphans(&self) -> impl Iterator<Item = StoredPath> {
         self.orphan_names.iter()
@@ -150,27 +157,21 @@ impl ExpiryResult {
         let mut response = json!(self);
         response[OBJECTS_ADVICE] = json!(self.prepared.objects_advice);
         if let Some(error) = &self.repack_error
-            && let Some(advice) = requests::files::find_advice(error)
+            && let Some(advice) = error.advice()
         {
-            response[UNFINISHED_ADVICE] = json!((safe_text(&error.what()), error.kind.safe(), advice));
+            response[UNFINISHED_ADVICE] = json!((safe_text(&error.what()), error.what_is_safe(), advice));
         }
         response
     }
 
-    /// The result's commands get the flags of this process.
-    fn from_response(response: Value) -> Result<Self> {
-        let advice = Advice::deserialize(&response[OBJECTS_ADVICE]).ok();
+    /// The result's commands get these flags.
+    fn from_response(response: Value, flags: &ArchiveFlags) -> Result<Self> {
         let mut result = Self::deserialize(&response).map_err(unknown_result)?;
-
-        if let Some(advice) = advice {
-            result.prepared.objects_unknown = Some(advice.to_string());
-        }
+        result.prepared.objects_advice = Advice::deserialize(&response[OBJECTS_ADVICE]).ok();
 
         let failure = <(String, String, Advice)>::deserialize(&response[UNFINISHED_ADVICE]).ok();
-        let message =
-            failure.map(|(what, safe, next)| error_message(&add_typed_flags(&what), &safe, &next.to_string()));
-        result.unfinished = message.or_else(|| result.unfinished.as_deref().map(add_typed_flags));
-        Ok(result)
+        let message = failure.map(|(what, safe, next)| error_message(&what, &safe, &next.on(flags)));
+        Ok(Self { unfinished: message.or(result.unfinished), prepared: result.prepared.with_flags(flags), ..result })
     }
 }
 
@@ -190,7 +191,7 @@ pub async fn prepare(archive: &Archive, catalog: &Catalog, policy: &Policy) -> R
             prepared.repacked.objects += entries.len() as u64;
         }
     }
-    Ok(prepared)
+    Ok(prepared.with_flags(&archive.flags))
 }
 
 async fn prepare_at(
@@ -265,7 +266,7 @@ fn plan(
         objects: Gone { count: object_plan.removed.len() as u64, bytes: object_plan.bytes().1 },
         objects_needed: object_plan.needed,
         objects_later: object_plan.young + object_plan.locked,
-        objects_unknown: objects_advice.as_ref().map(Advice::to_string),
+        objects_unknown: objects_advice.as_ref().map(|advice| advice.on(ArchiveFlags::NONE)),
         objects_advice,
         orphans: 0,
         unswept: catalog.unswept().map(|(seq, _)| seq).collect(),
@@ -287,7 +288,7 @@ pub async fn run(archive: &Archive, policy: &Policy, reporter: &Reporter) -> Res
         let mut writer = match requests::route(archive, &request).await? {
             Route::Direct(writer) => writer,
             Route::Served(result) => {
-                let mut outcome = ExpiryResult::from_response(result)?;
+                let mut outcome = ExpiryResult::from_response(result, &archive.flags)?;
                 if let Some(backup) = outcome.deferred_by.take() {
                     let done = deferred::delete_for_backup(archive, &backup, reporter).await?;
                     outcome = outcome.with_deferred(done);
@@ -297,7 +298,7 @@ pub async fn run(archive: &Archive, policy: &Policy, reporter: &Reporter) -> Res
         };
         let outcome = expire(&mut writer, policy, reporter).await;
         if let Some(outcome) = attempts.finish(&mut writer, outcome) {
-            return outcome;
+            return outcome.map(|done| ExpiryResult { prepared: done.prepared.with_flags(&archive.flags), ..done });
         }
     }
 }
@@ -437,7 +438,7 @@ mod tests {
     }
 
     fn receive(response: Value) -> String {
-        ExpiryResult::from_response(response).unwrap().unfinished.unwrap()
+        ExpiryResult::from_response(response, ArchiveFlags::NONE).unwrap().unfinished.unwrap()
     }
 
     #[test]
@@ -457,15 +458,15 @@ mod tests {
     #[test]
     fn deletions_for_an_append_only_backup_do_not_hide_its_failed_repack() {
         let error = Error::new(ErrorKind::Damaged, "cut").context("cannot repack");
-        let result = ExpiryResult::from_response(respond(&error)).unwrap();
+        let result = ExpiryResult::from_response(respond(&error), ArchiveFlags::NONE).unwrap();
         assert_eq!(result.with_deferred(Deleted::default()).unfinished, Some(error.to_string()));
     }
 
     #[test]
-    fn advice_that_is_only_text_is_not_repeated_so_that_its_commands_get_flags() {
-        let error = Error::new(ErrorKind::Damaged, "cut").advise(format!("run `{}`", command!("list")));
-        let response = respond(&error);
-        assert!(response.get(UNFINISHED_ADVICE).is_none(), "{response}");
-        assert_eq!(receive(response), error.to_string());
+    fn the_advice_of_a_failed_repack_gets_the_flags_of_the_sender() {
+        let response = respond(&Error::new(ErrorKind::Damaged, "cut"));
+        let flags = [("--archive", "far".to_owned())].into_iter().collect();
+        let message = ExpiryResult::from_response(response, &flags).unwrap().unfinished.unwrap();
+        assert!(message.contains("verify --archive far`"), "{message}");
     }
 }

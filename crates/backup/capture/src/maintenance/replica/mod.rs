@@ -361,9 +361,7 @@ fn about_replica(error: Error) -> Error {
     if !matches!(error.kind, ErrorKind::CatalogDamaged | ErrorKind::Damaged) {
         return error;
     }
-    let next =
-        format!("{}. To run a command on the replica, use --replica NAME or --archive ADDRESS", error.next_step());
-    error.advise(next)
+    error.advise_further(". To run a command on the replica, use --replica NAME or --archive ADDRESS")
 }
 
 fn no_replica() -> Error {

@@ -5,16 +5,15 @@
 
 use std::time::{Duration, Instant};
 
-use eyrie_archive::findings::Remedy;
 use eyrie_archive::running_backup::FOLDER;
 use eyrie_archive::unguarded::catalog::{self, is_dead};
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_catalog::{Sha256, WriterId};
 use eyrie_object_storage::bucket::{Bucket, Created};
 use eyrie_object_storage::ids;
-use eyrie_text::{Advice, add_typed_flags, remove_typed_flags};
+use eyrie_text::{Advice, ArchiveFlags, safe_text};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::Request;
 use crate::maintenance::if_found;
@@ -42,8 +41,8 @@ enum Response {
     Failed {
         what: String,
         next: String,
-        /// `next` as [`Advice`], whose commands get the flags of the sender. Null for advice that is only text.
-        remedy: Value,
+        /// `next` as [`Advice`], whose commands get the flags of the sender.
+        remedy: Option<Advice>,
     },
 }
 
@@ -101,13 +100,9 @@ async fn await_response(bucket: &Bucket, to: &WriterId, file: &str, limit: Durat
     }
 }
 
-/// The error that a response stands for. Its commands get the flags of this process, also those in plain text.
-fn read_failure(what: String, next: String, remedy: Value) -> Error {
-    let error = Error::new(ErrorKind::Internal, add_typed_flags(&what));
-    match serde_json::from_value::<Advice>(remedy) {
-        Ok(advice) => error.advise(advice),
-        Err(_) => error.advise(add_typed_flags(&next)),
-    }
+/// The error that a response stands for.
+fn read_failure(what: String, next: String, remedy: Option<Advice>) -> Error {
+    Error::new(ErrorKind::Internal, what).advise(remedy.unwrap_or_else(|| next.into()))
 }
 
 /// The names of all files of requests and responses.
@@ -147,30 +142,14 @@ where
         }
     };
     let response = tokio::join!(work, heartbeats).0.map_or_else(|error| describe_failure(&error), Response::Done);
-    let mut response = json!(response);
-    remove_flags(&mut response);
     Ok(bucket.update(&response_file, encode(&response).into()).await?)
 }
 
 fn describe_failure(error: &Error) -> Response {
-    Response::Failed { what: error.what(), next: error.next_step(), remedy: json!(find_advice(error)) }
-}
-
-/// The advice for a response. `None` if it is only text, which may have commands, as in errors of `eyrie_catalog`.
-pub(crate) fn find_advice(error: &Error) -> Option<Advice> {
-    match error.remedy() {
-        Remedy::Step(_) => None,
-        remedy => remedy.advice(),
-    }
-}
-
-/// The flags of this process may contain a secret.
-fn remove_flags(value: &mut Value) {
-    match value {
-        Value::String(text) => *text = remove_typed_flags(text),
-        Value::Array(items) => items.iter_mut().for_each(remove_flags),
-        Value::Object(fields) => fields.values_mut().for_each(remove_flags),
-        _ => {}
+    Response::Failed {
+        what: safe_text(&error.what()),
+        next: error.next_step(ArchiveFlags::NONE),
+        remedy: error.advice(),
     }
 }
 
@@ -198,15 +177,9 @@ mod tests {
     }
 
     #[test]
-    fn a_response_has_its_remedy_as_a_value_unless_it_is_only_text() {
-        let sent = Error::new(ErrorKind::IndexDamaged, "damaged");
-        let mut response = json!(describe_failure(&sent));
-        response["failed"]["next"] = json!("the same as text");
-        let received = receive(&encode(&response));
-        assert_eq!(received.next_step(), sent.next_step());
-        assert!(matches!(received.remedy(), Remedy::Commands(_)));
-
-        let plain = describe_failure(&Error::new(ErrorKind::Internal, "failed").advise("wait"));
-        assert_eq!(receive(&encode(&plain)).next_step(), "wait");
+    fn the_advice_in_a_response_gets_the_flags_of_the_sender() {
+        let sent = describe_failure(&Error::new(ErrorKind::IndexDamaged, "damaged"));
+        let flags = [("--archive", "far".to_owned())].into_iter().collect();
+        assert_eq!(receive(&encode(&sent)).next_step(&flags), "run `eyrie backup verify --repair --archive far`");
     }
 }

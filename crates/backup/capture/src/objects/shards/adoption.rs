@@ -126,7 +126,7 @@ impl Mirror {
             }
             Err(error) => {
                 let cause = error.what();
-                let next = error.next_step();
+                let next = error.next_step(adoption.reporter.flags());
                 adoption.reporter.warn(format!(
                     "{what}, so this backup copies all objects itself: {cause}. To use the shards' copies, stop this \
                      backup, and {next}"
@@ -293,7 +293,7 @@ fn report_unusable(confirmed: &Confirmed, files: &[ReceiptFile], sealed_to: &[St
         reporter.warn(format!(
             "a shard has stored objects without encryption. These objects stay readable in the archive's bucket until \
              `{expire}` deletes them as orphans, while no backup is running",
-            expire = command!("expire")
+            expire = command!("expire").on(reporter.flags())
         ));
     }
 }

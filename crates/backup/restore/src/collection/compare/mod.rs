@@ -32,7 +32,9 @@ use eyrie_milvus_formats::logical::is_load_wanted;
 use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::Reporter;
 
-pub use self::report::{CollectionComparison, ComparedRows, ComparisonOutcome, ComparisonReport, describe_unresolved};
+pub use self::report::{
+    CollectionComparison, ComparedRows, ComparisonOutcome, ComparisonReport, advise_on_unresolved, describe_unresolved,
+};
 use self::session::{ComparisonSession, ask};
 use self::turn::Budget;
 use super::contents::archived_logs;

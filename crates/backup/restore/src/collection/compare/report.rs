@@ -5,7 +5,7 @@ use std::fmt;
 
 use eyrie_catalog::record::ComparisonTurn;
 use eyrie_milvus_formats::comparison::Judgement;
-use eyrie_text::{byte_size, command, plural, printable};
+use eyrie_text::{Advice, advice, byte_size, command, plural, printable};
 use serde::Serialize;
 
 /// What a drill has compared with the running Milvus.
@@ -112,21 +112,29 @@ impl ComparisonReport {
         format!("{} of {all} compared with the running Milvus{remarks}", compared.len())
     }
 
+    /// What to do about its problems, if there are any.
+    pub fn advice(&self) -> Option<Advice> {
+        let has = |is_it: fn(&ComparisonOutcome) -> bool| self.collections.iter().any(|one| is_it(&one.outcome));
+        if has(|outcome| matches!(outcome, ComparisonOutcome::Damaged { .. })) {
+            Some(advice!("run `{}`", command!("verify --read-data --repair")))
+        } else if has(|outcome| matches!(outcome, ComparisonOutcome::Different(_))) {
+            Some(advise_on_difference())
+        } else {
+            (!self.turn.differing.is_empty()).then(advise_on_unresolved)
+        }
+    }
+
     fn describe_problems(&self, name: impl Fn(&CollectionComparison) -> String) -> Vec<String> {
         let mut problems = Vec::new();
-        let mut advice = Some(format!(". {}", advise_on_difference()));
         let mut unresolved = self.turn.differing.clone();
         for one in &self.collections {
             problems.push(match &one.outcome {
                 ComparisonOutcome::Different(rows) => {
-                    let advice = advice.take().unwrap_or_default();
-                    format!("the archive differs from the running Milvus in {}: {rows}{advice}", name(one))
+                    format!("the archive differs from the running Milvus in {}: {rows}", name(one))
                 }
-                ComparisonOutcome::Damaged { reason } => format!(
-                    "an archived file of {} is damaged: {reason}. Run `{verify}`",
-                    name(one),
-                    verify = command!("verify --read-data --repair")
-                ),
+                ComparisonOutcome::Damaged { reason } => {
+                    format!("an archived file of {} is damaged: {reason}", name(one))
+                }
                 ComparisonOutcome::Equal(_) | ComparisonOutcome::NotCompared { .. } => continue,
             });
             unresolved.remove(&one.id);
@@ -150,11 +158,14 @@ pub fn describe_unresolved(ids: &BTreeSet<i64>) -> Option<String> {
     let others = if ids.len() > 1 { format!(" and {} more", ids.len() - 1) } else { String::new() };
     Some(format!(
         "an earlier drill found that the archive differs from the running Milvus in the collection with ID \
-         {}{others}, and this drill has not compared that collection again. Run `{drill}` while the backup is \
-         running and the collection is loaded",
-        ids.first()?,
-        drill = command!("drill")
+         {}{others}, and this drill has not compared that collection again",
+        ids.first()?
     ))
+}
+
+/// What to do about those collections.
+pub fn advise_on_unresolved() -> Advice {
+    advice!("run `{}` while the backup is running and the collection is loaded", command!("drill"))
 }
 
 impl fmt::Display for ComparisonReport {
@@ -225,12 +236,12 @@ fn list_counts<const N: usize>(counts: [(u64, &str); N]) -> String {
     listed.collect::<Vec<_>>().join(", ")
 }
 
-fn advise_on_difference() -> String {
-    format!(
-        "A restore would not return the rows that Milvus serves. Nothing was changed. Flush the collection in \
-         Milvus, so that the backup gets its rows from Milvus's files, and run `{drill}` a minute later. If the \
+fn advise_on_difference() -> Advice {
+    advice!(
+        "a restore would not return the rows that Milvus serves. Nothing was changed. Flush the collection in \
+         Milvus, so that the backup gets its rows from Milvus's files, and run `{}` a minute later. If the \
          archive still differs, do not release the collection or restart Milvus until you have saved the rows with a \
          query. Also run `eyrie doctor`",
-        drill = command!("drill")
+        command!("drill")
     )
 }

@@ -19,7 +19,7 @@ use eyrie_milvus_formats::undo::{Fate, Step};
 use eyrie_milvus_logical as logical;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_source::limits::MILVUS_CLOCK_LEAD_MAX_MS;
-use eyrie_text::{advice, command};
+use eyrie_text::{Advice, advice, command};
 
 use super::super::log_files::undecodable;
 use super::journal::{Intent, Line};
@@ -508,16 +508,17 @@ fn describe_local_journal(error: &Error) -> String {
 
 /// The advice does not say to run the command again, which [`describe_interruption`] adds.
 fn fail(error: logical::Error) -> Error {
-    let next = match error.kind {
-        logical::ErrorKind::Unavailable => "check that Milvus is running and healthy",
-        logical::ErrorKind::RateLimited => "raise Milvus's rate limits (quotaAndLimits)",
+    let step = match error.kind {
+        logical::ErrorKind::Unavailable => Some("check that Milvus is running and healthy"),
+        logical::ErrorKind::RateLimited => Some("raise Milvus's rate limits (quotaAndLimits)"),
         logical::ErrorKind::Refused if error.denies_writes() => {
-            "Milvus denies writes (quota exceeded, or denied manually): allow writes again"
+            Some("Milvus denies writes (quota exceeded, or denied manually): allow writes again")
         }
-        logical::ErrorKind::Refused => "fix the reported cause (Milvus's log has details)",
-        _ => error.next_step(),
+        logical::ErrorKind::Refused => Some("fix the reported cause (Milvus's log has details)"),
+        _ => None,
     };
-    Error::new(ErrorKind::Unverified, &error.what).advise(next.to_owned()).caused_by(error)
+    let next = step.map(Advice::from).or_else(|| error.advice()).unwrap_or_else(|| error.kind.next_step().into());
+    Error::new(ErrorKind::Unverified, error.what()).advise(next).caused_by(error)
 }
 
 /// No error may claim that nothing was changed once rows may have been written.
@@ -528,7 +529,7 @@ fn describe_interruption(error: Error, copy: Remedy) -> Error {
     match error.kind {
         // a gap stays
         ErrorKind::NotRestorable => interrupted.advise(copy),
-        _ => interrupted.advise(Remedy::RepeatUndo(error.next_step())),
+        _ => interrupted.advise(Remedy::RepeatUndo(error.advice().unwrap_or_else(|| "fix the cause".into()))),
     }
     .caused_by(error)
 }

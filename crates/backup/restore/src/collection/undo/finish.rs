@@ -60,6 +60,6 @@ impl Session {
             "if the model was changed on purpose, nothing is left to do. Otherwise repair the model, or let Milvus accept \
              the archived vectors: set the collection's property `{ACCEPTS_EMBEDDINGS}` to true"
         );
-        Err(Error::new(ErrorKind::Unverified, cause).advise(Remedy::RepeatUndo(before)))
+        Err(Error::new(ErrorKind::Unverified, cause).advise(Remedy::RepeatUndo(before.into())))
     }
 }

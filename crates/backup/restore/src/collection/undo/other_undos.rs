@@ -168,7 +168,12 @@ mod tests {
         interrupted.append(&[Line::Found(HybridTs::from_unix_ms(30).0)]).unwrap();
 
         let check = |from, to| refuse_unfinished(&read(from, to), &make_request(from, to));
-        assert!(check(5, 20).unwrap_err().next_step().contains("--from 1970-01-01T00:00:00.010Z"));
+        assert!(
+            check(5, 20)
+                .unwrap_err()
+                .next_step(eyrie_text::ArchiveFlags::NONE)
+                .contains("--from 1970-01-01T00:00:00.010Z")
+        );
         assert!(check(10, 20).is_ok() && check(40, 50).is_ok());
     }
 
@@ -193,6 +198,6 @@ mod tests {
         assert!(
             check(1, 10, 20).is_ok() && check(1, 30, 30).is_ok() && check(2, 40, 40).is_ok() && check(2, 1, 9).is_ok()
         );
-        assert!(check(2, 10, 20).unwrap_err().next_step().contains("00.040Z --of-undo"));
+        assert!(check(2, 10, 20).unwrap_err().next_step(eyrie_text::ArchiveFlags::NONE).contains("00.040Z --of-undo"));
     }
 }

@@ -14,7 +14,7 @@ use eyrie_milvus_formats::ids::HybridTs;
 use eyrie_milvus_formats::wal::{Body, LogMessage, Shard, Transactions, truncates_shard};
 use eyrie_milvus_queues::Message;
 use eyrie_source::limits::MILVUS_CLOCK_LEAD_MAX_MS;
-use eyrie_text::command;
+use eyrie_text::{advice, command};
 
 use crate::limits::{UNDO_MARK_AGE_MAX_MS, UNDO_POLL, UNDO_SILENCE_MAX, UNDO_WAIT_MAX};
 use crate::whole::{LogFile, LogReader, decode_all};
@@ -124,9 +124,9 @@ impl RowLogReader {
                 let reason = stopped.map(|stopped| format!(": {}", stopped.cause)).unwrap_or_default();
                 let cause =
                     format!("the row log ends at {}, so later writes are not known{reason}", self.mark.until_ms);
-                let before = format!(
-                    "start the backup if it is stopped, and check that `{check}` reports it as up to date",
-                    check = command!("check")
+                let before = advice!(
+                    "start the backup if it is stopped, and check that `{}` reports it as up to date",
+                    command!("check")
                 );
                 return Err(Error::new(ErrorKind::Request, cause).advise(Remedy::RepeatUndo(before)));
             }

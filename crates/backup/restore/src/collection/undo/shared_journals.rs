@@ -10,8 +10,8 @@ use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_catalog::Catalog;
 use eyrie_catalog::names::Encoding;
 use eyrie_milvus_formats::ids::CollectionId;
-use eyrie_milvus_logical::lock::Unclaimed;
 use eyrie_object_storage::crypto::{Compress, Recipients, open, seal};
+use eyrie_object_storage::lock::Taken;
 use futures::{StreamExt, TryStreamExt};
 
 use crate::limits::UNDO_JOURNAL_LEN_MAX;
@@ -52,20 +52,17 @@ impl SharedJournals {
         undo: impl Future<Output = Result<T>>,
     ) -> Result<T> {
         let name = format!("lock-{collection}.json");
-        let describe = |writer: &str| {
+        let lock = if self.is_replica { None } else { Some(self.archive.undo_files().lock(&name).await) };
+        if let Some(Ok(Err(Taken(writer)))) = lock {
             let cause = format!("another undo of this collection is running, as {writer}");
-            eyrie_milvus_logical::Error::new(eyrie_milvus_logical::ErrorKind::Exists, cause)
-        };
-        let lock = if self.is_replica { None } else { Some(self.archive.undo_files().lock(&name, describe).await) };
-        if let Some(Err(Unclaimed::Taken(error))) = lock {
-            return Err(Error::new(ErrorKind::Request, error.what).advise(format!(
+            return Err(Error::new(ErrorKind::Request, cause).advise(format!(
                 "wait until that undo has ended, then run this command again. If it was killed, wait a minute, or \
                  delete {FOLDER}/{name} in the archive"
             )));
         }
 
         let result = undo.await;
-        if let Some(Ok(lock)) = lock {
+        if let Some(Ok(Ok(lock))) = lock {
             // A lock that stays becomes stale.
             let _ = lock.give_back().await;
         }

@@ -64,7 +64,7 @@ impl PreparedRestore {
                 step = NextStep::new("leave the backup running on this machine");
             }
             (Some(_), _) if is_running => {
-                let check = command!("status");
+                let check = command!("status").on(&self.archive.flags);
                 step = NextStep::new(format!(
                     "leave the backup running on this machine. When all steps are done, run `{check}`"
                 ));

@@ -266,7 +266,7 @@ impl PreparedRestore {
                  Without these objects, Milvus cannot load {}. The other collections have all their objects. If you \
                  have no copy, `{heal}` shows how to give up only the affected segments",
                 self.objects.findings.incomplete_collections(),
-                heal = command!("heal")
+                heal = command!("heal").on(&self.archive.flags)
             )));
         }
         self.objects.findings.is_uncertain.then(|| {

@@ -23,6 +23,7 @@ use eyrie_milvus_formats::rebuild::is_derived;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_paged::{PagedMap, PagedSet};
 use eyrie_source::milvus_bucket::local_storage::Nesting;
+use eyrie_text::ArchiveFlags;
 use futures::{StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 
@@ -177,7 +178,7 @@ impl Comparison<'_> {
             plan.decide(self.archived, is_complete, candidate, steps, chosen);
         }
 
-        plan.describe(self.target, chosen);
+        plan.describe(self.target, chosen, self.request.invocation.renderer.flags());
         Ok(plan)
     }
 
@@ -366,7 +367,7 @@ impl CopyPlan {
         chosen.planned.insert(path, PlannedObject { entry, action, owner, new_proof });
     }
 
-    fn describe(&mut self, target: &ObjectTarget, chosen: &mut ChosenObjects) {
+    fn describe(&mut self, target: &ObjectTarget, chosen: &mut ChosenObjects, flags: &ArchiveFlags) {
         let doubts =
             [(&self.of_other_revision, ObjectDoubt::OfOtherRevision), (&self.unconfirmed, ObjectDoubt::HashLost)];
         for (tally, doubt) in doubts {
@@ -382,7 +383,7 @@ impl CopyPlan {
             });
         }
         if self.unread > 0 {
-            self.notes.push(describe_unread());
+            self.notes.push(describe_unread(flags));
         }
         if let Some((first, _)) = self.kept.first() {
             self.notes.push(format!(

@@ -6,7 +6,7 @@ use eyrie_milvus_formats::{Catalog, Layout, ObjectRoot};
 use eyrie_object_storage::bucket::BucketUrl;
 use eyrie_source::milvus_bucket::elsewhere::INSERT_LOGS;
 use eyrie_source::milvus_bucket::local_storage::{Nesting, subfolder_by_settings, with_nested_files};
-use eyrie_text::{command, printable};
+use eyrie_text::{ArchiveFlags, command, printable};
 
 use super::copies::ArchivedObjects;
 use super::inputs::PlanInputs;
@@ -36,7 +36,7 @@ pub(super) fn place_objects(
     let known = find_subfolder(inputs, &folder, &catalog, archived);
     let Some(nesting) = Nesting::find(&to.bucket, layout, &catalog, known.clone()) else {
         let known = if request.restores_objects() {
-            notes.extend(note_later_release(&folder, layout));
+            notes.extend(note_later_release(&folder, layout, &inputs.archive.flags));
             match known {
                 Some(subfolder) if !place_second_names(inputs, &subfolder, layout, archived) => {
                     notes.push(note_both_names(&folder, &subfolder));
@@ -75,14 +75,14 @@ pub(super) fn place_objects(
 }
 
 /// The keys are of a release that nests its files, but the files are restored for the release that has moved them.
-fn note_later_release(folder: &str, layout: &Layout) -> Option<String> {
+fn note_later_release(folder: &str, layout: &Layout, flags: &ArchiveFlags) -> Option<String> {
     is_nesting(layout).then(|| {
         let folder = printable(folder);
         format!(
             "a later release of Milvus has run on {folder}, so the files go where Milvus 3.0.0 and 3.0.1 do not \
              find them. Start the later release, even if the next steps name another. For the earlier release, \
              set milvus.settings, delete {folder}/{MIGRATION_LOCK}, and run {heal} as soon as etcd is running",
-            heal = command!("heal")
+            heal = command!("heal").on(flags)
         )
     })
 }

@@ -9,7 +9,7 @@ use eyrie_catalog::Entry;
 use eyrie_catalog::index::Proof;
 use eyrie_catalog::receipts::ListedFile;
 use eyrie_source::milvus_bucket::proofs::{RestoredProofs, prove_current};
-use eyrie_text::command;
+use eyrie_text::{ArchiveFlags, command};
 use rustix::fs::{SeekFrom, seek};
 
 use super::objects::{self, Listing, ObjectTarget};
@@ -96,10 +96,10 @@ fn has_hole(path: &Path, len: u64) -> bool {
 }
 
 /// What a plan and its report say if the listing has decided.
-pub(super) fn describe_unread() -> String {
+pub(super) fn describe_unread(flags: &ArchiveFlags) -> String {
     format!(
         "objects that the bucket lists as unchanged are not read. To check their content too, run `{heal}` once etcd \
          is running",
-        heal = command!("heal --read-data")
+        heal = command!("heal --read-data").on(flags)
     )
 }

@@ -50,7 +50,7 @@ pub(super) async fn select(inputs: &PlanInputs<'_>, keys: &LiveKeys) -> Result<(
         remarks.notes.extend(division.notes(timeline));
     }
 
-    let mut steps = RestoreSteps::new(inputs.point, &request.list_metadata_targets());
+    let mut steps = RestoreSteps::new(inputs.point, &request.list_metadata_targets(), &inputs.archive.flags);
     let (found, mut objects) = match (select_unchecked(inputs, keys, &division.wanted).await?, request.objects.to()) {
         (Some((found, objects, notes)), _) => {
             remarks.notes.extend(notes);

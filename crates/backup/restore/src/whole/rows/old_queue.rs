@@ -17,6 +17,7 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_source::etcd::Source;
 use eyrie_source::milvus_bucket::open_queue_bucket;
 use eyrie_source::queue::{has_checkpoints, list_used_channels};
+use eyrie_text::ArchiveFlags;
 
 use super::choice::{QueueChoice, QueueContent, QueueFacts, RunSince};
 use super::{ArchivedRows, OldQueueUse, QueueAction, QueueTarget, RowSource};
@@ -183,7 +184,10 @@ impl Surveyor<'_> {
              again"
                 .to_owned()
         } else {
-            format!("{}. If the queue is lost permanently, see docs/runbooks/queue-corrupt.md", error.next_step())
+            format!(
+                "{}. If the queue is lost permanently, see docs/runbooks/queue-corrupt.md",
+                error.next_step(ArchiveFlags::NONE)
+            )
         };
         Err(Error::new(ErrorKind::Request, cause).advise(Remedy::EmptyQueue { advice }))
     }

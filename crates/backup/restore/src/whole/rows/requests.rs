@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use eyrie_archive::findings::RowWarning;
 use eyrie_archive::rows::millis_of;
-use eyrie_milvus_formats::{Doubts, QueueKind};
 use eyrie_milvus_formats::ids::{CollectionId, HybridTs};
 use eyrie_milvus_formats::wal::{Body, LaterChanges, LogMessage, Request, Transactions};
+use eyrie_milvus_formats::{Doubts, QueueKind};
 use eyrie_milvus_queues::{Message, compare_ids};
 
 use super::ArchivedRows;

@@ -24,10 +24,12 @@ pub mod manifest;
 pub mod meta;
 pub mod meta_files;
 pub mod names;
+mod schedule;
 mod schema_wire;
 mod stored_fields;
 pub mod stored_segments;
 
+pub use self::schedule::LogicalSection;
 pub use bundle::Bundle;
 pub(crate) use completeness::hidden_dynamic_field;
 pub use completeness::{IncompleteSegment, check_segment, incomplete_segments, is_vector_type};

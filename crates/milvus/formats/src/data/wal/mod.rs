@@ -24,7 +24,6 @@ mod switch;
 mod transactions;
 mod woodpecker;
 
-pub(crate) use self::streaming::SHARD;
 pub use self::delete_order::HiddenDeletes;
 pub use self::flushed_rows::{FlushedRows, GrowingSegments};
 pub use self::later_changes::{LaterChange, LaterChanges};
@@ -36,6 +35,7 @@ pub use self::replay_proof::{Presence, ReplayScan, ReplayedSegment, ReplayedShar
 pub use self::sample::KeySample;
 pub use self::segments::{NewLog, SegmentBuilder};
 pub use self::stored_segments::StoredSegments;
+pub(crate) use self::streaming::SHARD;
 pub use self::streaming::{Properties, confirm_from, describe_tick, read_split_insert, truncates_shard};
 pub use self::switch::{NamedQueue, is_opening_tick};
 pub use self::transactions::{Request, Transactions};

@@ -13,8 +13,8 @@ use futures::TryStreamExt;
 use crate::Result;
 use crate::commands::create::{complete, put_meta_files, random_id};
 use crate::config::StorageSettings;
-use crate::repository::lock::LockGuard;
 use crate::repository::store::Store;
+use eyrie_object_storage::lock::LockGuard;
 
 /// Exists while an export is incomplete, and allows the next one to change the folder.
 const MARKER: &str = "eyrie/exporting";

@@ -32,7 +32,7 @@ impl Run<'_> {
             Error::new(ErrorKind::Unavailable, what).advise(next)
         };
         let client =
-            http::client(self.settings.milvus.ca.as_ref(), MILVUS_CALL_LIMIT).map_err(|error| unknown(error.what))?;
+            http::client(self.settings.milvus.ca.as_ref(), MILVUS_CALL_LIMIT).map_err(|error| unknown(error.what()))?;
         let address = format!("{}/management/rootcoord/ez/backup", self.settings.milvus.management);
         let address = reqwest::Url::parse_with_params(&address, [("db_name", name)]);
         let address = address.map_err(|error| unknown(error.to_string()))?;

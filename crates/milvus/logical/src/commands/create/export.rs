@@ -52,7 +52,9 @@ impl Run<'_> {
         let request = request!(name, CreateSnapshotRequest { name: snapshot.to_owned(), description });
         match self.milvus.create_snapshot(request.clone()).await {
             // Left by an interrupted run of the same backup.
-            Err(failure) if failure.kind == ErrorKind::Refused && failure.reason == Some(Reason::SnapshotExists) => {
+            Err(failure)
+                if failure.kind == ErrorKind::Refused && failure.details.reason == Some(Reason::SnapshotExists) =>
+            {
                 self.drop_snapshot(name, snapshot).await?;
                 self.milvus.create_snapshot(request).await?;
             }

@@ -35,7 +35,7 @@ pub(crate) async fn pause(settings: &Settings, reporter: &Reporter) -> JoinSet<(
         Ok(client) => drop(renewal.spawn(renew(client, url, login, reporter.clone()))),
         Err(error) if error.kind == ErrorKind::Unsupported => reporter
             .info("this Milvus cannot pause garbage collection; the backup detects binlogs that are deleted meanwhile"),
-        Err(Error { what: why, .. }) => reporter.warn(format!(
+        Err(Error { cause: why, .. }) => reporter.warn(format!(
             "cannot pause Milvus's garbage collection ({why}); the backup continues and detects binlogs that are \
              deleted meanwhile. Check backup.gcPause.address (v2: milvus.management.endpoint)"
         )),
@@ -46,7 +46,7 @@ pub(crate) async fn pause(settings: &Settings, reporter: &Reporter) -> JoinSet<(
 async fn renew(client: reqwest::Client, url: String, login: Option<(String, Secret)>, reporter: Reporter) {
     loop {
         tokio::time::sleep(GC_PAUSE / 3).await;
-        if let Err(Error { what: why, .. }) = ask(&client, &url, login.as_ref()).await {
+        if let Err(Error { cause: why, .. }) = ask(&client, &url, login.as_ref()).await {
             reporter.warn(format!("cannot renew the pause of Milvus's garbage collection: {why}"));
         }
     }

@@ -47,7 +47,7 @@ impl Run<'_> {
                     "import {job} into {name} is not committed, but the backup may have its rows, and a restore makes \
                      them visible. Only Milvus's management API can identify these rows, and the request to it failed: \
                      {}. Set backup.gcPause.address (v2: milvus.management.endpoint), and take the backup again",
-                    error.what
+                    error.what()
                 ),
             });
         }

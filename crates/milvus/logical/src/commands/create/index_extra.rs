@@ -17,6 +17,7 @@ use eyrie_milvus_client::schema;
 use eyrie_milvus_formats::logical::meta::{BackupInfo, CollectionBackup, FieldSchema, IndexInfo};
 use eyrie_milvus_formats::proto::SegmentInfo;
 use eyrie_object_storage::progress::Reporter;
+use eyrie_text::ArchiveFlags;
 use eyrie_tls::{Tls, TlsFiles};
 use prost::Message;
 use tokio::time::Instant;
@@ -174,8 +175,8 @@ pub(super) fn unless_needed<T>(read: Result<T>, options: &Options, reporter: &Re
         Err(failure) if !options.for_standby => {
             reporter.warn(format!(
                 "this backup cannot be restored to a new standby cluster: {}. To make that possible: {}",
-                failure.what,
-                failure.next_step()
+                failure.what(),
+                failure.next_step(ArchiveFlags::NONE)
             ));
             Ok(None)
         }

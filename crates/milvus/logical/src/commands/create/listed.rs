@@ -51,7 +51,7 @@ impl Run<'_> {
             let data = match self.rest.post("/v2/vectordb/segments/describe", &body, MILVUS_CALL_LIMIT).await {
                 Ok(data) => data,
                 // Compaction removed a segment: the caller lists the segments again.
-                Err(failure) if failure.reason == Some(Reason::NoSegment) => {
+                Err(failure) if failure.details.reason == Some(Reason::NoSegment) => {
                     return Err(failure.with_kind(ErrorKind::NotFound));
                 }
                 Err(failure) => {

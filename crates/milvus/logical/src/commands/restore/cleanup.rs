@@ -86,7 +86,7 @@ impl Run<'_> {
                     let what = format!("Milvus is still importing rows of {target}; nothing was changed");
                     return Err(Error::new(ErrorKind::Exists, what).advise("wait for that import, then try again"));
                 }
-                Err(failure) if failure.reason != Some(Reason::NoImport) => return Err(failure),
+                Err(failure) if failure.details.reason != Some(Reason::NoImport) => return Err(failure),
                 _ => {}
             }
         }

@@ -67,7 +67,7 @@ impl Run<'_> {
         loop {
             let (state, progress) = match self.milvus.version() >= REST_IMPORTS {
                 true => match self.describe_import(item, task).await {
-                    Err(failure) if failure.reason == Some(Reason::NoImport) => {
+                    Err(failure) if failure.details.reason == Some(Reason::NoImport) => {
                         return Err(self.describe_forgotten(item, journal, segments).caused_by(failure));
                     }
                     described => described?,

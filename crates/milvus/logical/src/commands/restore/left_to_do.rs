@@ -13,7 +13,7 @@ impl LeftToDo {
     pub(super) fn record<T>(&mut self, step: &str, result: Result<T>) -> Result<Option<T>> {
         match result {
             Err(failure) if failure.kind.is_rejection() => {
-                self.0.push(format!("{step}: {}", failure.what));
+                self.0.push(format!("{step}: {}", failure.what()));
                 Ok(None)
             }
             result => result.map(Some),

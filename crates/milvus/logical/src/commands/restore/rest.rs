@@ -30,11 +30,11 @@ impl Run<'_> {
         });
         let created = self.ask("create", &body).await;
         let data = match created {
-            Err(refusal) if refusal.reason == Some(Reason::NeedsOwnCommit) => {
+            Err(refusal) if refusal.details.reason == Some(Reason::NeedsOwnCommit) => {
                 body["options"]["auto_commit"] = json!("false");
                 self.ask("create", &body).await?
             }
-            Err(refusal) if refusal.reason == Some(Reason::NeedsImportPrivilege) => {
+            Err(refusal) if refusal.details.reason == Some(Reason::NeedsImportPrivilege) => {
                 let grant = "grant the user the privilege ImportBinlog on all databases and collections (`*`, `*`)";
                 return Err(refusal.advise(self.then(grant)));
             }

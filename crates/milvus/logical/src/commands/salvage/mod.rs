@@ -28,7 +28,7 @@ use eyrie_milvus_formats::logical::meta::ALL_PARTITIONS;
 use eyrie_milvus_formats::salvage::schema::{ObservedField, ObservedSchema};
 use eyrie_milvus_formats::salvage::{PrimaryKey, SegmentOrder};
 use eyrie_object_storage::progress::Reporter;
-use eyrie_text::command;
+use eyrie_text::{advice, command};
 
 pub use self::file::read_schema;
 pub use self::restore_rows::{ImportMethod, RecoveryReport, SalvagePlan, Step, Wanted, plan, restore_collection};
@@ -191,7 +191,7 @@ impl FoundCollection {
             self.seen.collection,
             eyrie_text::plural(self.unsupported.len() as u64, "segment")
         );
-        Err(Error::new(ErrorKind::Unsupported, what).advise(format!(
+        Err(Error::new(ErrorKind::Unsupported, what).advise(advice!(
             "keep a copy of the bucket (eyrie mirror). These rows need Milvus's metadata: restore it from a backup of \
              etcd, or use `{}`",
             command!("restore --collection NAME")

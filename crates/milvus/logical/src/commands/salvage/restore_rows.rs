@@ -266,8 +266,7 @@ fn map_fields(schema: &Schema, created: Vec<FieldSchema>, plan: &SalvagePlan) ->
 
 /// Adds to an error that the collection may exist and be incomplete.
 fn incomplete(error: Error, name: &CollectionName) -> Error {
-    let next = format!("{}. {name} is incomplete: drop it, then run again", error.next_step());
-    error.advise(next)
+    error.advise_further(format!(". {name} is incomplete: drop it, then run again"))
 }
 
 /// The new collection as a restore item.

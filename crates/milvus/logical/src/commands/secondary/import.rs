@@ -116,7 +116,9 @@ impl Run<'_> {
             let confirmed = self.stream.has_confirmed(committed.as_ref().unwrap_or(sent))?;
             let (state, progress) = match self.segments.describe_import(item, &job.to_string()).await {
                 Ok((ImportState::Failed(_, Some(Reason::NoImport)), progress)) => (ImportState::Unknown, progress),
-                Err(failure) if failure.reason == Some(Reason::NoImport) => (ImportState::Unknown, String::new()),
+                Err(failure) if failure.details.reason == Some(Reason::NoImport) => {
+                    (ImportState::Unknown, String::new())
+                }
                 // Milvus may be restarting: the import continues afterwards.
                 Err(failure) if failure.kind == ErrorKind::Unavailable => (ImportState::Working, failure.line()),
                 described => described?,

@@ -171,12 +171,9 @@ pub async fn restore(
     let begun = stream.has_begun();
     drop(stream);
     let cleaned = segments.clean(&items).await;
-    let filled = filled.map_err(|error| match !begun || error.advises_new_target {
+    let filled = filled.map_err(|error| match !begun || error.details.advises_new_target {
         true => error,
-        false => {
-            let next = format!("{}; then {NEW_TARGET}", error.next_step());
-            error.advise(next)
-        }
+        false => error.advise_further(format!("; then {NEW_TARGET}")),
     })?;
     if let Err(failure) = cleaned {
         reporter.warn(format!("cannot delete the temporary copies in Milvus's storage: {}", failure.line()));

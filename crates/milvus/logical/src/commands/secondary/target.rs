@@ -179,6 +179,6 @@ pub(super) async fn applied<T>(limit: Duration, what: &str, look: impl AsyncFn()
 /// An error that only a new target resolves.
 pub(super) fn used_target(kind: ErrorKind, what: impl Into<String>) -> Error {
     let mut error = Error::new(kind, what).advise(NEW_TARGET);
-    error.advises_new_target = true;
+    error.details.advises_new_target = true;
     error
 }

@@ -8,7 +8,7 @@ use eyrie_catalog::record::{
 use eyrie_catalog::{Catalog, Line, RecordBody, ReferencedRange, Seq, SourcePath, StoredPath, TimelineId};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::PagedMap;
-use eyrie_text::{add_typed_flags, remove_typed_flags};
+use eyrie_text::{ArchiveFlags, command};
 use serde::{Deserialize, Serialize};
 
 use super::Reading;
@@ -82,8 +82,7 @@ impl Reading {
     /// The archive's bucket failed.
     #[boxed]
     pub async fn merged(self, bucket: &Bucket, catalog: &Catalog) -> Result<Rebuilt> {
-        // a request to the running backup stores it in the archive
-        let description = self.description().as_deref().map(remove_typed_flags);
+        let description = self.description();
         let cause = self.cause();
         let ranges = self.retained_ranges(catalog);
         let timeline = catalog.current().id;
@@ -177,8 +176,8 @@ impl Rebuilt {
     }
 
     /// Describes what was reconstructed; `None` if nothing was damaged.
-    pub fn description(&self) -> Option<String> {
-        self.description.as_deref().map(add_typed_flags)
+    pub fn description(&self, flags: &ArchiveFlags) -> Option<String> {
+        Some(format!("{}. To see what can be restored: {}", self.description.as_ref()?, command!("list").on(flags)))
     }
 
     /// Whether the rebuilt index must not be recorded: another merge came first, or its findings are inconclusive because of
@@ -197,6 +196,7 @@ impl Rebuilt {
     /// The archive can't be written.
     #[boxed]
     pub async fn record(self, writer: &mut Writer, reporter: &Reporter) -> Result<()> {
+        let description = self.description(reporter.flags());
         // first, so that an interruption does not make their revisions look complete
         for hole in self.holes {
             writer.append(RecordBody::HoleFound(hole)).await?;
@@ -211,8 +211,8 @@ impl Rebuilt {
                 writer.append(RecordBody::Swept(DeletionDone { expired, left: Vec::new() })).await?;
             }
         }
-        if let Some(description) = self.description {
-            reporter.report(Event::failed("index", add_typed_flags(&description)));
+        if let Some(description) = description {
+            reporter.report(Event::failed("index", description));
         }
         Ok(())
     }

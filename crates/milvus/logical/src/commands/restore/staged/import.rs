@@ -15,8 +15,8 @@ use crate::commands::restore::left_to_do::LeftToDo;
 use crate::commands::restore::swap::find_replaced;
 use crate::commands::restore::{Action, Item, Options, Origin, Run, TEMPORARY};
 use crate::repository::journal::{self, Journal};
-use crate::repository::lock::LockGuard;
 use crate::{Error, ErrorKind, Result};
+use eyrie_object_storage::lock::LockGuard;
 
 const LOCK: &str = "working.json";
 
@@ -67,7 +67,7 @@ impl<'r> StagedRestore<'r> {
         let folder = milvus.clients.store.folder(&name)?;
         let busy =
             |writer: &str| Error::new(ErrorKind::Exists, format!("{} is being restored by {writer}", job.target));
-        let lock = LockGuard::take(&folder, LOCK, busy).await?;
+        let lock = LockGuard::take(&folder, LOCK).await?.map_err(|taken| busy(&taken.0))?;
 
         let progress = Progress::read(&folder).await?;
         let found = milvus.find(job).await?;

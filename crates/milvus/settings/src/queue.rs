@@ -71,7 +71,7 @@ pub enum PulsarLogin {
 
 impl Queue {
     /// The files of its login, each with a name for a copy.
-    pub(crate) fn list_files(&mut self) -> Vec<(String, &mut String)> {
+    pub fn list_files(&mut self) -> Vec<(String, &mut String)> {
         match self {
             Self::Kafka(Kafka { tls: Some(tls), .. }) => tls.list_files("kafka"),
             Self::Pulsar(Pulsar { login: PulsarLogin::TokenFile(path), .. }) => vec![("pulsar-token.txt".into(), path)],

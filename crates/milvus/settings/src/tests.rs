@@ -113,16 +113,6 @@ fn an_override_counts_until_its_name_alone_is_given() {
 }
 
 #[test]
-fn the_report_of_a_running_milvus_is_read_without_its_secrets() {
-    let report = br#"{"etcdendpoints": "e:1[EnvironmentSource]", "etcdrootpath": "r[FileSource]",
-        "pulsarauthparams": "token:hunter2[FileSource]", "miniosecretaccesskey": "*****"}"#;
-    let running = RunningSettings::parse(report).unwrap();
-    assert_eq!(running.resolve(Mode::Standalone).unwrap().etcd.endpoints, ["http://e:1"]);
-    assert!(!format!("{running:?}").contains("hunter2"));
-    assert_eq!(RunningSettings::parse(br#"{"etcdendpoints": "*****"}"#), None);
-}
-
-#[test]
 fn variables_override_later_files_which_override_earlier_ones() {
     let files = [
         "etcd: {endpoints: [a:1, b:2], rootPath: first}\nminio: {address: one, port: 9001, secretAccessKey: '00123'}",
@@ -194,16 +184,7 @@ fn user_yaml_beside_a_file_overrides_it() {
         let etcd = read_settings(&dir.path().join(name)).unwrap().etcd;
         assert_eq!((etcd.root_path.as_str(), etcd.endpoints[0].as_str()), ("b", "http://e:1"));
     }
-    assert_eq!(read_settings(&dir.path().join("default.yaml")).unwrap_err().kind, ErrorKind::NotFound);
-}
-
-#[test]
-fn versions_come_from_tags() {
-    assert_eq!(version_of_image("registry:5000/milvusdb/milvus:v2.5.4-gpu@sha256:12").as_deref(), Some("2.5.4"));
-    assert_eq!(version_of_image("registry:5000/milvus"), None);
-    for own_tag in ["milvus:latest", "team/milvus:1.4.0", "team/milvus:2.0.7", "team/milvus:2026.12"] {
-        assert_eq!(version_of_image(own_tag), None);
-    }
+    assert_eq!(read_settings(&dir.path().join("default.yaml")).unwrap_err().kind, ErrorKind::Unreadable);
 }
 
 #[test]
@@ -265,13 +246,4 @@ fn an_invalid_health_port_is_only_named() {
     let settings = resolve("", &[("METRICS_PORT", "tcp://metrics:80")]);
     assert_eq!((settings.health_port, settings.not_understood), (9091, vec!["metrics.port".to_owned()]));
     assert_eq!(resolve("common.MetricsPort: 1", &[("METRICS_PORT", "2")]).health_port, 2);
-}
-
-#[test]
-fn a_report_that_hides_the_bucket_is_not_used() {
-    let parse = |bucket: &str| {
-        let report = serde_json::json!({"etcdendpoints": "e:1[F]", "etcdrootpath": "r[F]", "miniobucketname": bucket});
-        RunningSettings::parse(report.to_string().as_bytes()).is_some()
-    };
-    assert_eq!(["b[F]", "*****", "*****[F]"].map(parse), [true, false, false]);
 }

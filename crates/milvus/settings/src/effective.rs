@@ -51,7 +51,7 @@ impl EffectiveSettings {
     }
 
     /// Like `to_yaml`, but with a mark for each secret, so that reading the file gives these settings again.
-    pub(crate) fn to_yaml_with_marks(&self) -> String {
+    pub fn to_yaml_with_marks(&self) -> String {
         let mut marked = self.clone();
         marked.values.extend(self.secrets.iter().map(|name| (name.clone(), WITHHELD.to_owned())));
         marked.to_yaml()
@@ -70,7 +70,7 @@ fn insert(tree: &mut Mapping, name: &str, value: &str) {
 
 #[cfg(test)]
 mod tests {
-    use crate::settings::Layers;
+    use crate::Layers;
 
     fn read(text: &str, variables: &[(&str, &str)]) -> super::EffectiveSettings {
         let mut layers = Layers::default();

@@ -3,8 +3,10 @@
 use serde::de::{DeserializeSeed, Deserializer, EnumAccess, IgnoredAny, MapAccess, SeqAccess, VariantAccess, Visitor};
 use serde_json::{Map, Value};
 
-use crate::limits::SETTING_NAME_BYTES_MAX;
 use crate::{Error, Result};
+
+/// Maximum length of the full name of a setting. Each name repeats those of its sections.
+const SETTING_NAME_BYTES_MAX: usize = 1024;
 
 /// The settings of a file by their full names. The items of a list are separated by commas.
 pub(super) fn read_values(text: &str) -> Result<Vec<(String, String)>> {
@@ -58,7 +60,7 @@ fn flatten(section: &str, entries: Map<String, Value>, values: &mut Vec<(String,
                 values.push((name, items.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(",")));
             }
             Value::Object(inner) => flatten(&name, inner, values)?,
-            scalar => values.push((name, crate::json::text(&scalar).to_owned())),
+            scalar => values.push((name, scalar.as_str().unwrap_or_default().to_owned())),
         }
     }
     Ok(())
@@ -197,7 +199,7 @@ mod tests {
         let brackets = format!("a: {}{}", "[".repeat(100_000), "]".repeat(100_000));
         let names = format!("? {}\n: {{b: 1, c: 2}}", "x".repeat(100_000));
         for (text, cause) in [(aliases, "aliases_repeat"), (brackets, "too_deep"), (names, "name_is_too_long")] {
-            assert_says!(read_values(&text).unwrap_err().cause(), cause);
+            assert_says!(read_values(&text).unwrap_err().what(), cause);
         }
     }
 }

@@ -35,7 +35,7 @@ impl Layers {
     /// The text is not YAML.
     pub fn add_yaml(&mut self, name: &str, text: &str) -> Result<()> {
         let values = yaml::read_values(text).map_err(|why| {
-            Error::unsupported(format!("cannot read Milvus's settings in {name}: {}", why.cause()))
+            Error::unsupported(format!("cannot read Milvus's settings in {name}: {}", why.what()))
                 .advise("correct that file")
                 .caused_by(why)
         })?;
@@ -44,19 +44,19 @@ impl Layers {
     }
 
     /// Adds one of [`FILES`]. With a `milvus.yaml`, the settings that no source has get their built-in defaults.
-    pub(crate) fn add_file(&mut self, file: &str, owner: &str, text: &str) -> Result<()> {
+    pub fn add_file(&mut self, file: &str, owner: &str, text: &str) -> Result<()> {
         self.has_main_file |= file == FILES[0];
         self.add_yaml(owner, text)
     }
 
     /// Adds a value as if a further file had it.
-    pub(crate) fn add_value(&mut self, name: String, value: String) {
+    pub fn add_value(&mut self, name: String, value: String) {
         self.files.insert(normalize(&name), value);
         self.names.insert(name);
     }
 
     /// The names and values that the files have.
-    pub(crate) fn list_file_values(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub fn list_file_values(&self) -> impl Iterator<Item = (&str, &str)> {
         self.names.iter().filter_map(|name| Some((name.as_str(), self.files.get(&normalize(name))?.as_str())))
     }
 
@@ -141,7 +141,7 @@ impl Layers {
     }
 }
 
-pub(super) fn normalize(name: &str) -> String {
+pub fn normalize(name: &str) -> String {
     let name = name.to_lowercase();
     name.strip_prefix("milvus.").unwrap_or(&name).replace(['.', '_', '/'], "")
 }

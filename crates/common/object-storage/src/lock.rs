@@ -9,50 +9,29 @@
 //! succeeds.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 
 use eyrie_basics::UnixMillis;
-use eyrie_object_storage as storage;
-use eyrie_object_storage::bucket::{Bucket, Created};
-use eyrie_object_storage::ids;
+use futures::TryStreamExt;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 use tokio::task::JoinSet;
 
-use crate::limits::{META_LEN_MAX, WORKING_DEAD_MAX, WORKING_EVERY};
-use crate::repository::checksums::short_hash;
-use crate::repository::delete_in_order;
-use crate::{Error, locked};
+use crate::bucket::{Bucket, Created};
+use crate::limits::{LOCK_HEARTBEAT_EVERY, LOCK_LEN_MAX, STALE_LOCKS_MAX};
+use crate::{Result, ids};
 
 /// Owner and heartbeat of a lock; times in milliseconds since the Unix epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct LockRecord {
+pub struct LockRecord {
     writer: String,
     began_ms: u64,
     beat_ms: u64,
 }
 
-/// Why the lock was not acquired.
-pub enum Unclaimed {
-    /// Another process holds it.
-    Taken(Error),
-    /// The storage failed.
-    Store(storage::Error),
-}
-
-impl From<storage::Error> for Unclaimed {
-    fn from(error: storage::Error) -> Self {
-        Unclaimed::Store(error)
-    }
-}
-
-impl From<Unclaimed> for Error {
-    fn from(why: Unclaimed) -> Error {
-        match why {
-            Unclaimed::Taken(failure) => failure,
-            Unclaimed::Store(error) => error.into(),
-        }
-    }
-}
+/// Another process holds the lock. Has its name.
+#[derive(Debug)]
+pub struct Taken(pub String);
 
 /// An acquired lock; renewed until dropped.
 pub struct LockGuard {
@@ -65,20 +44,23 @@ pub struct LockGuard {
 }
 
 impl LockGuard {
-    /// Acquires the lock `key`. If an active process holds it, the error is the result of `taken` for that owner.
+    /// Acquires the lock `key`, unless an active process holds it.
     ///
     /// # Errors
-    /// The lock is held, or the storage failed.
-    pub async fn take(bucket: &Bucket, key: &str, taken: impl Fn(&str) -> Error) -> Result<LockGuard, Unclaimed> {
+    /// The storage failed.
+    pub async fn take(bucket: &Bucket, key: &str) -> Result<Result<LockGuard, Taken>> {
         bucket.try_conditions().await?;
         let now = UnixMillis::now().unsigned();
         let working = LockRecord { writer: ids::writer_id().as_str().to_owned(), began_ms: now, beat_ms: now };
         // Register before the record becomes visible: a run of this process that is not registered counts as ended.
         let writer = ActiveRun::begin(&working.writer);
         if let Some(owner) = LockRecord::find_owner(bucket, key).await? {
-            return Err(Unclaimed::Taken(taken(&owner)));
+            return Ok(Err(Taken(owner)));
         }
-        let took_over = LockGuard::fence(bucket, key, &working, &taken).await?;
+        let took_over = match LockGuard::fence(bucket, key, &working).await? {
+            Ok(took_over) => took_over,
+            Err(taken) => return Ok(Err(taken)),
+        };
         if took_over {
             bucket.update(key, working.bytes().into()).await?;
         }
@@ -86,30 +68,25 @@ impl LockGuard {
             Some(found) if found.writer == working.writer => {}
             found => {
                 let other = found.as_ref().map_or("another run", |found| &found.writer);
-                return Err(Unclaimed::Taken(taken(other)));
+                return Ok(Err(Taken(other.to_owned())));
             }
         }
         let mut renewal = JoinSet::new();
         renewal.spawn(heartbeat(bucket.clone(), key.to_owned(), working));
-        Ok(LockGuard { renewal, bucket: bucket.clone(), key: key.to_owned(), took_over, writer })
+        Ok(Ok(LockGuard { renewal, bucket: bucket.clone(), key: key.to_owned(), took_over, writer }))
     }
 
     /// Creates the lock or takeover object; returns whether it took over a stale lock, whose record is still at `key`.
-    async fn fence(
-        bucket: &Bucket,
-        key: &str,
-        working: &LockRecord,
-        taken: &impl Fn(&str) -> Error,
-    ) -> Result<bool, Unclaimed> {
+    async fn fence(bucket: &Bucket, key: &str, working: &LockRecord) -> Result<Result<bool, Taken>> {
         let mut place = key.to_owned();
-        for _ in 0..WORKING_DEAD_MAX {
+        for _ in 0..STALE_LOCKS_MAX {
             match bucket.create(&place, working.bytes()).await? {
-                Created::New | Created::Same => return Ok(place != key),
+                Created::New | Created::Same => return Ok(Ok(place != key)),
                 Created::Conflict => {}
             }
-            place = match bucket.read_updated(&place, META_LEN_MAX).await? {
+            place = match bucket.read_updated(&place, LOCK_LEN_MAX).await? {
                 Some(there) => match serde_json::from_slice::<LockRecord>(&there) {
-                    Ok(found) if found.is_alive() => return Err(Unclaimed::Taken(taken(&found.writer))),
+                    Ok(found) if found.is_alive() => return Ok(Err(Taken(found.writer))),
                     // An unreadable record counts as stale.
                     _ => after(key, &there),
                 },
@@ -117,14 +94,14 @@ impl LockGuard {
                 None => key.to_owned(),
             };
         }
-        Err(Unclaimed::Taken(taken("one of many interrupted runs")))
+        Ok(Err(Taken("one of many interrupted runs".into())))
     }
 
     /// Releases the lock and deletes its objects.
     ///
     /// # Errors
     /// The storage failed; a stale lock remains.
-    pub async fn give_back(mut self) -> storage::Result<()> {
+    pub async fn give_back(mut self) -> Result<()> {
         self.renewal.abort_all();
         match self.delete().await {
             // This is no record, so the lock is stale at once.
@@ -135,9 +112,12 @@ impl LockGuard {
         }
     }
 
-    async fn delete(&self) -> storage::Result<()> {
+    async fn delete(&self) -> Result<()> {
         if self.took_over {
-            delete_in_order(&self.bucket, &after_prefix(&self.key)).await?;
+            let takeovers: Vec<_> = self.bucket.list(&after_prefix(&self.key)).try_collect().await?;
+            for takeover in takeovers {
+                self.bucket.delete(&takeover.key).await?;
+            }
         }
         // Delete the lock last: takeover objects refer to it.
         self.bucket.delete_updated(&self.key).await
@@ -146,7 +126,8 @@ impl LockGuard {
 
 /// Key of the object that takes over the lock with this record.
 fn after(key: &str, word: &[u8]) -> String {
-    format!("{}{}.json", after_prefix(key), short_hash(word))
+    let hash: String = Sha256::digest(word)[..8].iter().map(|byte| format!("{byte:02x}")).collect();
+    format!("{}{hash}.json", after_prefix(key))
 }
 
 fn after_prefix(key: &str) -> String {
@@ -156,7 +137,7 @@ fn after_prefix(key: &str) -> String {
 /// Renews a lock until aborted.
 async fn heartbeat(bucket: Bucket, key: String, mut working: LockRecord) {
     loop {
-        tokio::time::sleep(WORKING_EVERY).await;
+        tokio::time::sleep(LOCK_HEARTBEAT_EVERY).await;
         working.beat_ms = UnixMillis::now().unsigned();
         // Ignore errors: the lock becomes stale only after three missed heartbeats.
         let _ = bucket.update(&key, working.bytes().into()).await;
@@ -168,14 +149,14 @@ struct ActiveRun(String);
 
 impl ActiveRun {
     fn begin(writer: &str) -> ActiveRun {
-        locked(&ACTIVE_RUNS).insert(writer.to_owned());
+        ACTIVE_RUNS.lock().insert(writer.to_owned());
         ActiveRun(writer.to_owned())
     }
 }
 
 impl Drop for ActiveRun {
     fn drop(&mut self) {
-        locked(&ACTIVE_RUNS).remove(&self.0);
+        ACTIVE_RUNS.lock().remove(&self.0);
     }
 }
 
@@ -184,12 +165,15 @@ static ACTIVE_RUNS: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
 impl LockRecord {
     /// `None` if there is none, or it cannot be parsed.
-    async fn read(bucket: &Bucket, key: &str) -> storage::Result<Option<Self>> {
-        Ok(bucket.read_updated(key, META_LEN_MAX).await?.and_then(|bytes| serde_json::from_slice(&bytes).ok()))
+    async fn read(bucket: &Bucket, key: &str) -> Result<Option<Self>> {
+        Ok(bucket.read_updated(key, LOCK_LEN_MAX).await?.and_then(|bytes| serde_json::from_slice(&bytes).ok()))
     }
 
     /// The owner of a lock, if it may still be active. An unreadable record has none.
-    pub(crate) async fn find_owner(bucket: &Bucket, key: &str) -> storage::Result<Option<String>> {
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub async fn find_owner(bucket: &Bucket, key: &str) -> Result<Option<String>> {
         let record = LockRecord::read(bucket, key).await?;
         Ok(record.filter(LockRecord::is_alive).map(|record| record.writer))
     }
@@ -200,12 +184,12 @@ impl LockRecord {
             && host == ids::host()
         {
             return match pid == std::process::id() {
-                true => locked(&ACTIVE_RUNS).contains(&self.writer),
+                true => ACTIVE_RUNS.lock().contains(&self.writer),
                 false => std::path::Path::new(&format!("/proc/{pid}")).exists(),
             };
         }
         let silent = UnixMillis::now().unsigned().saturating_sub(self.beat_ms);
-        u128::from(silent) < (WORKING_EVERY * 3).as_millis()
+        u128::from(silent) < (LOCK_HEARTBEAT_EVERY * 3).as_millis()
     }
 
     fn bytes(&self) -> Vec<u8> {
@@ -223,16 +207,13 @@ fn host_and_pid(writer: &str) -> Option<(&str, u32)> {
 
 #[cfg(test)]
 mod tests {
-    use eyrie_object_storage::testing::faults::FaultInjector;
-    use futures::TryStreamExt;
-
     use super::*;
-    use crate::ErrorKind;
+    use crate::testing::faults::FaultInjector;
 
     const KEY: &str = "one/eyrie/working.json";
 
-    async fn take(bucket: &Bucket) -> Result<LockGuard, Unclaimed> {
-        LockGuard::take(bucket, KEY, |writer| Error::new(ErrorKind::Exists, writer)).await
+    async fn take(bucket: &Bucket) -> Result<Option<LockGuard>> {
+        LockGuard::take(bucket, KEY).await.map(Result::ok)
     }
 
     async fn names(bucket: &Bucket) -> Vec<String> {
@@ -258,11 +239,7 @@ mod tests {
                 });
                 let mut won = Vec::new();
                 for one in all.collect::<Vec<_>>() {
-                    match one.await.unwrap() {
-                        Ok(claim) => won.push(claim),
-                        Err(Unclaimed::Taken(_)) => {}
-                        Err(Unclaimed::Store(error)) => panic!("{error}"),
-                    }
+                    won.extend(one.await.unwrap().unwrap());
                 }
                 assert_eq!(won.len(), 1, "left before: {left:?}");
                 won.remove(0).give_back().await.unwrap();
@@ -277,14 +254,14 @@ mod tests {
     async fn the_claim_of_a_dead_writer_is_taken_over() {
         for number in 1.. {
             let (bucket, faults) = FaultInjector::over(&Bucket::memory());
-            drop(take(&bucket).await.ok().unwrap());
+            drop(take(&bucket).await.unwrap().unwrap());
             faults.restart_count();
             faults.kill_at(number);
             let second = take(&bucket).await;
             let killed = faults.is_dead();
             drop(second);
             faults.clear();
-            take(&bucket).await.ok().expect("a claim").give_back().await.unwrap();
+            take(&bucket).await.unwrap().expect("a claim").give_back().await.unwrap();
             assert_eq!(names(&bucket).await, Vec::<String>::new(), "call {number}");
             if !killed {
                 assert!(number > 4, "only {number} calls");

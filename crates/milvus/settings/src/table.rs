@@ -6,7 +6,7 @@
 use super::layers::normalize;
 
 /// The settings that Eyrie follows.
-pub(super) const FOLLOWED: [&str; 63] = [
+pub const FOLLOWED: [&str; 63] = [
     // Refuses any value other than `etcd`. Default: `etcd`.
     "metastore.type",
     // Connects to these endpoints. Default: `localhost:2379`.
@@ -198,7 +198,7 @@ mod tests {
 
     #[test]
     fn the_manual_lists_every_setting() {
-        let page = include_str!("../../../../../docs/reference/milvus-settings.md");
+        let page = include_str!("../../../../docs/reference/milvus-settings.md");
         for name in FOLLOWED.iter().chain(&NOT_NEEDED).chain(&NOT_FOLLOWED).chain(&KAFKA_OPTIONS) {
             assert!(page.contains(&format!("`{name}`")), "{name}");
         }
