@@ -10,7 +10,7 @@ use eyrie_milvus_formats::key::ImportWork;
 use eyrie_milvus_formats::logical::meta::{CollectionBackup, CollectionSchema, FieldSchema, PartitionBackup};
 use eyrie_milvus_formats::undo::RowLayout;
 use eyrie_milvus_formats::wal::{LogMessage, Properties, SegmentBuilder};
-use eyrie_milvus_formats::{Catalog, Key, Layout, References, Roots, Value};
+use eyrie_milvus_formats::{Catalog, Doubts, Key, Layout, References, Roots, Value};
 use proptest::prelude::*;
 use proptest::sample::Index;
 use prost::encoding::{DecodeContext, decode_key, encode_key, encode_varint, skip_field};
@@ -55,6 +55,26 @@ fn no_recording_has_a_doubt() {
         let doubts = Catalog::read(roots, fixture.pairs()).doubts;
         assert_eq!(doubts.iter().next(), None, "{}", fixture.name);
     }
+}
+
+#[test]
+fn each_manifest_that_cannot_be_read_doubts_its_collection() {
+    let mut count = 0;
+    for (roots, fixture) in &*RECORDINGS {
+        let catalog = Catalog::read(roots, fixture.pairs());
+        let mut references = References::of(roots.clone(), fixture.objects_at.clone(), fixture.pairs());
+        let documents: Vec<_> = references.unread().collect();
+        documents.iter().for_each(|document| drop(references.read_document(&document.name, b"of a later release")));
+
+        let mut doubts = Doubts::default();
+        doubts.add_documents(&references, &catalog);
+        for owner in documents.iter().filter_map(|one| one.collection).filter(|id| catalog.collections.contains_key(id))
+        {
+            assert!(doubts.of(owner).is_some(), "{}: {owner}", fixture.name);
+            count += 1;
+        }
+    }
+    assert!(count > 1, "the recordings have no documents");
 }
 
 proptest! {

@@ -10,8 +10,8 @@
 //!    then asks what the kind can do, how its IDs are ordered and numbered, and for its settings, commands and secret. The backup
 //!    decides by those answers. The compiler does not ask for `QueueKind::from_number`, for the parser of addresses, or where
 //!    Milvus's setting `mq.type` is compared: search for `"pulsar"`.
-//! 3. In the crate `deployment`, add a variant to `Queue` in `settings/queue.rs`, read it from Milvus's settings there, and list
-//!    these settings in `settings/table.rs`.
+//! 3. In the crate `settings`, add a variant to `Queue` in `queue.rs`, read it from Milvus's settings there, and list
+//!    these settings in `table.rs`.
 //! 4. Describe it in docs/dev/format/queues.md and docs/rows.md.
 //! 5. It must pass `tests/conformance.rs`. Copy `tests/peers/heavy/pulsar.rs` to run that suite on the real broker, and add the
 //!    queue to the black-box test `rows::real_milvus`.

@@ -18,7 +18,7 @@ use crate::limits;
 use crate::store_error::StoreError;
 
 /// Retry limits of a call.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields, default)]
 pub struct RetryConfig {
     /// Number of attempts, including the first. Throttled attempts don't count: only `total-secs` limits them.
@@ -33,6 +33,14 @@ pub struct RetryConfig {
     /// Set by a command that copies much.
     #[serde(skip)]
     pub is_patient: bool,
+}
+
+/// The same settings are equal, whichever command has read them.
+impl PartialEq for RetryConfig {
+    fn eq(&self, other: &Self) -> bool {
+        let settings = |one: &Self| (one.attempts, one.total_secs, one.pause_first_millis, one.pause_max_millis);
+        settings(self) == settings(other)
+    }
 }
 
 impl Default for RetryConfig {

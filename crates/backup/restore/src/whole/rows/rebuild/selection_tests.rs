@@ -51,6 +51,26 @@ fn a_transaction_without_its_beginning_is_left_out_with_a_warning() {
 }
 
 #[test]
+fn a_message_that_is_not_understood_doubts_the_collection_of_its_shard_or_else_those_of_its_channel() {
+    const NEW_TYPE: u64 = 321;
+    let list_doubted = |mut message: Message, shard: Option<&str>| {
+        message.properties.extend(shard.map(|shard| ("_vc".to_owned(), shard.to_owned())));
+        rebuild(&[message]).1.doubts.iter().map(|(id, _)| id.0).collect::<Vec<_>>()
+    };
+    let with_new_field = message(160, DELETE, &[number(1, 10), number(2, 1), number(321, 1)].concat());
+    let mut unreadable = delete(160);
+    unreadable.properties.remove("_tt");
+
+    assert_eq!(list_doubted(message(160, NEW_TYPE, &[]), Some("dml_0_11v0")), [11]);
+    for doubted in [message(160, NEW_TYPE, &[]), with_new_field, unreadable] {
+        assert_eq!(list_doubted(doubted, None), [10]);
+    }
+    for harmless in [delete(160), message(90, NEW_TYPE, &[]), message(210, NEW_TYPE, &[])] {
+        assert_eq!(list_doubted(harmless, None), [0; 0]);
+    }
+}
+
+#[test]
 fn a_message_that_milvus_has_sent_again_is_replayed_once() {
     for resent in 0..4 {
         let mut messages = upsert(160, 20);
