@@ -20,6 +20,9 @@ fn an_unknown_key_of_one_collection_is_named_before_a_loss_and_ends_every_claim_
     let words: String = status.split_whitespace().collect::<Vec<_>>().join(" ");
     ensure!(words.contains("`undo` refuses to change default.birds, and") && words.contains("next-task"), "{status}");
 
+    let (code, check) = milvus.try_backup("check --max-age 3650d")?;
+    ensure!(code != 0 && check.contains("next-task"), "{code}: {check}");
+
     let (code, export) = milvus.try_backup("export --collection birds --to exported --name doubted")?;
     ensure!(code == 1 && export.contains("does not understand the key"), "{export}");
     milvus.backup("export --collection texts --to exported --name understood")?;

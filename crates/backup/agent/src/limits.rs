@@ -32,6 +32,8 @@ pub(crate) const LOCKS_RETESTED_EVERY: Duration = Duration::from_secs(300);
 pub(crate) const RELEASE_WATCH_PAUSE: Duration = Duration::from_secs(10);
 /// The drill after an upgrade waits this long for a Milvus whose API fails. The cause may be the agent's certificate.
 pub(crate) const RELEASE_API_WAIT_MAX: Duration = Duration::from_secs(600);
+/// Interval at which the agent reads all keys of Milvus to find what it does not understand. That costs etcd less than a snapshot.
+pub(crate) const DOUBT_CHECK_EVERY: Duration = Duration::from_mins(15);
 
 /// A source that is written without a pause never confirms that it has nothing newer. After this time, a starting agent
 /// has to catch up only with what it has received.

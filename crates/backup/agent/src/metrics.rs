@@ -125,7 +125,11 @@ impl Metrics {
             verified_bytes: metric!(IntCounter, "verified_bytes_total", "Bytes read by verifications"),
             expired_files: metric!(IntCounter, "expired_files_total", "Files deleted by retention"),
             locked_files: metric!(IntGauge, "locked_files", "Files that retention could not delete in its last run"),
-            drill_ok: metric!(IntGauge, "drill_ok", "1: the last drill succeeded, 0: it failed, -1: none yet"),
+            drill_ok: metric!(
+                IntGauge,
+                "drill_ok",
+                "1: the last drill succeeded, 0: it failed or has a doubt, -1: none yet"
+            ),
             drill_secs: metric!(GaugeVec, "drill_seconds", "RPO and RTO of the last drill, NaN: none yet", "of"),
             notices_failed: metric!(IntCounter, "notices_failed_total", "Notifications that could not be delivered"),
             replica_lag_secs: metric!(

@@ -1,4 +1,5 @@
-//! Asks for a drill when Milvus runs another release than the last drill has restored.
+//! Notices a Milvus that this release may not understand: reads its keys from time to time, and asks for a drill when it runs
+//! another release than the last drill has restored.
 //!
 //! The drill's record has its release, so an upgrade is also found if no agent was running then.
 
@@ -15,8 +16,8 @@ use eyrie_restore::live::{ApiState, RunningMilvus};
 use eyrie_text::{ArchiveFlags, command};
 
 use crate::Monitor;
-use crate::assessment::{MilvusReleases, find_last_drill, name_releases};
-use crate::limits::{RELEASE_API_WAIT_MAX, RELEASE_WATCH_PAUSE};
+use crate::assessment::{MilvusReleases, find_last_drill, find_obstacles, name_releases};
+use crate::limits::{DOUBT_CHECK_EVERY, RELEASE_API_WAIT_MAX, RELEASE_WATCH_PAUSE};
 
 struct Watcher<'w> {
     config: &'w Config,
@@ -37,11 +38,20 @@ pub(crate) async fn watch(config: &Config, monitor: &Monitor, reporter: &Reporte
     let mut watcher =
         Watcher { config, section, monitor, reporter, path, handled: BTreeSet::new(), failing_since: None };
 
+    let mut last_read: Option<(Instant, MilvusReleases)> = None;
     loop {
         tokio::time::sleep(RELEASE_WATCH_PAUSE).await;
         let Some(reading) = monitor.archive().borrow().reading.clone() else { continue };
         let releases = MilvusReleases::read(config, &reading.catalog).await;
         monitor.status.set_releases(releases.clone());
+        if last_read.as_ref().is_none_or(|(at, then)| *then != releases || at.elapsed() >= DOUBT_CHECK_EVERY) {
+            let obstacles = find_obstacles(config, &reading.catalog).await;
+            // a store that fails ends no doubt
+            if obstacles.is_complete || !obstacles.findings.is_empty() {
+                monitor.status.set_doubts(obstacles.findings);
+            }
+            last_read = Some((Instant::now(), releases.clone()));
+        }
         if watcher.needs_drill(&releases, &reading.catalog) && watcher.is_ready(&releases).await {
             watcher.ask_for_drill(releases.names, &reading.catalog);
         }

@@ -96,6 +96,7 @@ Common tasks:
 
 Exit code: 0 success, 1 failed (recorded data is safe; run the command again), 2 nothing was done.
 For status, check, take, list, verify and drill: 0 the backup is OK, 1 it is not, 2 that is not known.
+For restore, recover and drill: 3 this release does not understand enough of Milvus to verify the rows.
 For heal: 0 no damage is left (with --dry-run: would be left), 1 damage is left, or the check is incomplete."
 )]
 pub(super) struct Arguments {

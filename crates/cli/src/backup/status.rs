@@ -1,11 +1,8 @@
 //! `status`: are we safe?
 
-use eyrie_agent::assessment::{
-    Examination, MilvusReleases, SharedPlace, Situation, Summary, find_obstacles, find_silent_milvus,
-};
+use eyrie_agent::assessment::{Examination, MilvusReleases, SharedPlace, Situation, Summary, find_silent_milvus};
 use eyrie_catalog::UnixMillis;
 use eyrie_catalog::assessment::{Finding, Judge, StoreFault, assess};
-use eyrie_milvus_formats::Roots;
 use serde_json::json;
 
 use super::check::AgeFlags;
@@ -33,9 +30,11 @@ impl Status {
         examination.add_store(&config, &archive).await;
         examination.add_lock(&config, &archive).await;
         examination.add_replicas(&config).await;
+        let mut obstacles = Vec::new();
         if config.source.endpoints.is_empty() {
             examination.evidence.findings.push(Finding::Store(StoreFault::NotConfigured));
         } else {
+            obstacles = examination.add_obstacles(&config).await;
             examination.add_agent(&config).await;
         }
         let assessment = assess(&examination.evidence, &self.ages.limits(&config), now);
@@ -47,14 +46,6 @@ impl Status {
             None => None,
         };
         let is_store_read = !assessment.findings.iter().any(|finding| matches!(finding, Finding::Store(_)));
-        let roots = catalog
-            .filter(|_| is_store_read)
-            .iter()
-            .flat_map(|catalog| &catalog.current().source.milvus_roots)
-            .map(Roots::new)
-            .collect::<Vec<_>>();
-        let obstacles = find_obstacles(&config, &roots).await;
-        let assessment = assessment.with(obstacles.findings);
         let releases = match catalog.filter(|_| is_store_read) {
             Some(catalog) => MilvusReleases::read(&config, catalog).await,
             None => MilvusReleases::default(),
@@ -68,7 +59,7 @@ impl Status {
             replicas: examination.replicas.clone(),
             agent: examination.agent_state(),
             agent_warnings: examination.agent_warnings.clone(),
-            obstacles: obstacles.warnings,
+            obstacles,
             shared_place: SharedPlace::of_all_copies(&config),
             releases,
             advisor: self.settings.advisor(catalog),

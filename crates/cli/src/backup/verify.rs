@@ -17,7 +17,7 @@ use eyrie_catalog::limits::SHARDS_MAX;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_source::milvus_bucket::MilvusBucket;
-use eyrie_text::{Explain, byte_size, command, command_name};
+use eyrie_text::{ArchiveFlags, Explain, byte_size, command, command_name};
 use serde_json::json;
 
 use super::settings::{Settings, identities, open_archive, other_bucket};
@@ -147,7 +147,12 @@ impl Verify {
                 };
                 let next = find_next_step(report, &assessment, (!self.repair).then_some(repair), has_copies, advisor);
                 let (result, next) = describe_result(report, &assessment, next, advisor);
-                out(&format!("{result}\n{}{}{}", verdict(report), repair_text(repairs), text(archive, report)));
+                out(&format!(
+                    "{result}\n{}{}{}",
+                    verdict(report),
+                    repair_text(repairs, &archive.flags),
+                    text(archive, report)
+                ));
                 next.iter().for_each(|next| out(&format!("Next: {next}.\n")));
                 if self.repair && job.check_depth == CheckDepth::Structure {
                     out("Only names and lengths were checked. To find and repair wrong contents, add --read-data.\n");
@@ -324,12 +329,12 @@ fn end_with(error: Error) -> Stop {
     }
 }
 
-fn repair_text(repairs: &Repairs) -> String {
+fn repair_text(repairs: &Repairs, flags: &ArchiveFlags) -> String {
     let mut text = String::from(if repairs.has_first_record { "Rewrote the catalog's first record\n" } else { "" });
     for (address, repaired) in &repairs.copies {
         text += &match repaired {
             Ok(files) => format!("Repaired {} from {address}\n", plural(*files, "file")),
-            Err(error) => format!("Not repaired from {address}: {error}\n"),
+            Err(error) => format!("Not repaired from {address}: {}\n", error.explain(flags)),
         };
     }
     if repairs.packs > 0 {

@@ -67,6 +67,8 @@ pub(crate) struct Facts {
     pub milvus_move: Option<String>,
     /// The copies whose `object-lock` is not known to have an effect.
     pub lock_faults: Vec<LockFault>,
+    /// What the last reading of Milvus's keys has not understood.
+    pub doubts: Vec<Finding>,
     /// Why `milvus.max-unflushed` does not hold.
     pub flush_trouble: Option<Trouble>,
 }
@@ -157,6 +159,7 @@ impl Facts {
         if !self.is_archive_checked {
             findings.push(Finding::ArchiveUnreadable("it has not been read yet".into(), None));
         }
+        findings.extend(self.doubts.iter().cloned());
         findings.extend(self.archive.iter().flat_map(|archive| archive.evidence.findings.clone()));
         findings.extend(self.damage.iter().cloned().map(Finding::FilesDamaged));
         findings.extend(self.milvus_move.clone().map(Finding::MilvusMoved));

@@ -136,7 +136,7 @@ pub enum AlarmKind {
     DrillFailed,
     /// The newest point in time needs a private key that the archive does not name.
     KeyUnknown,
-    /// A drill has met something of Milvus that this release does not understand.
+    /// Milvus has stored something that this release does not understand.
     NotUnderstood,
     /// `eyrie doctor` has a critical finding.
     ClusterCritical,
@@ -209,7 +209,7 @@ impl AlarmKind {
             Self::Behind => ("backup-behind", Critical, "The backup is no longer behind."),
             Self::DrillFailed => ("drill-failed", Critical, "A drill (test restore) has succeeded."),
             Self::KeyUnknown => ("key-unknown", Critical, "A drill has shown that all private keys are there."),
-            Self::NotUnderstood => ("not-understood", Critical, "A drill has verified all collections again."),
+            Self::NotUnderstood => ("not-understood", Critical, "All collections are understood again."),
             Self::ClusterCritical => ("cluster-critical", Critical, "This finding about the source no longer applies."),
             Self::JobsLate => ("jobs-late", Critical, "Scheduled jobs run again."),
             Self::JobFailed => ("job-failed", Warning, "The job no longer fails."),

@@ -7,7 +7,7 @@ use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_catalog::assessment::{Evidence, Finding, StoreFault};
 use eyrie_catalog::{Catalog, Reading, UnixMillis};
 
-use super::{AgentState, ReplicaCopy, ShownWarning, agent_page, find_store_fault, locks, replicas};
+use super::{AgentState, ReplicaCopy, ShownWarning, agent_page, find_obstacles, find_store_fault, locks, replicas};
 use crate::Followed;
 
 /// What a command has read so far. Each further method adds evidence.
@@ -71,6 +71,17 @@ impl Examination {
         self.evidence.findings.extend(Followed::read(config).find_move(UnixMillis::now()).map(Finding::MilvusMoved));
     }
 
+    /// Reads Milvus's keys for what this release does not understand, unless the store has a finding. Returns the warnings
+    /// about other collections.
+    #[boxed]
+    pub async fn add_obstacles(&mut self, config: &Config) -> Vec<ShownWarning> {
+        let is_store_read = !self.evidence.findings.iter().any(|finding| matches!(finding, Finding::Store(_)));
+        let Some(catalog) = self.catalog().filter(|_| is_store_read) else { return Vec::new() };
+        let obstacles = find_obstacles(config, catalog).await;
+        self.evidence.findings.extend(obstacles.findings);
+        obstacles.warnings
+    }
+
     /// Reads whether the archive is locked, if that is configured.
     #[boxed]
     pub async fn add_lock(&mut self, config: &Config, archive: &Archive) {
@@ -92,19 +103,25 @@ impl Examination {
         }
     }
 
-    /// Adds what only the agent at `agent.listen` knows, such as damage in Milvus's bucket.
+    /// Adds what only the agent at `agent.listen` knows, such as damage in Milvus's bucket. Returns whether it responds.
     #[boxed]
-    pub async fn add_agent(&mut self, config: &Config) {
+    pub async fn add_agent(&mut self, config: &Config) -> bool {
         match agent_page::read_alarms(config).await {
-            Some((findings, warnings)) => {
+            Some((mut findings, warnings)) => {
+                let is_doubt = |finding: &Finding| matches!(finding, Finding::NotUnderstood(_));
+                if self.evidence.findings.iter().any(is_doubt) {
+                    findings.retain(|finding| !is_doubt(finding));
+                }
                 self.evidence.findings.extend(findings);
                 self.agent_warnings = warnings.into_iter().map(ShownWarning::of_agent_alarm).collect();
+                return true;
             }
             None if self.agent_state() == AgentState::Running && config.milvus.is_some() => {
                 self.agent_warnings = vec![ShownWarning::of_silent_agent(config)];
             }
             None => {}
         }
+        false
     }
 
     /// Whether a backup writes the archive.

@@ -21,7 +21,7 @@ use eyrie_catalog::assessment::{Assessment, Evidence, Limits, assess};
 
 pub use self::examination::Examination;
 pub use self::locks::{advise_on_lock, describe_lock_fault, judge_lock};
-pub use self::obstacles::{Obstacles, find_obstacles};
+pub(crate) use self::obstacles::find_obstacles;
 pub use self::place::{SharedPlace, is_same_server};
 pub use self::releases::MilvusReleases;
 pub(crate) use self::releases::{find_last_drill, name_releases};

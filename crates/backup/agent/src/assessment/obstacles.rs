@@ -7,6 +7,7 @@ use eyrie_catalog::assessment::Finding;
 use eyrie_milvus_formats::catalog::{CatalogReader, ImportObstacle};
 use eyrie_milvus_formats::ids::CollectionId;
 use eyrie_milvus_formats::{Catalog, Doubt, Roots};
+use eyrie_restore::live::names::find_roots;
 use eyrie_source::etcd::Source;
 use eyrie_text::{ArchiveFlags, advice, command, command_name, printable};
 
@@ -23,27 +24,32 @@ pub struct Obstacles {
     pub findings: Vec<Finding>,
     /// One for each reason why collections can only be restored with the whole Milvus.
     pub warnings: Vec<ShownWarning>,
+    /// Whether all keys were read.
+    pub is_complete: bool,
 }
 
-/// Reads the Milvus instances at these root paths. A store that fails gives no obstacle, since that is a finding of its own.
+/// Reads the Milvus instances of an archive from the store.
 #[boxed]
-pub async fn find_obstacles(config: &Config, roots: &[Roots]) -> Obstacles {
+pub async fn find_obstacles(config: &Config, archive: &eyrie_catalog::Catalog) -> Obstacles {
+    let mut is_complete = true;
     let mut findings = Vec::new();
     let mut warnings = Vec::new();
-    for roots in roots {
+    for roots in &find_roots(config, archive) {
         let mut reader = CatalogReader::new(roots);
         let read = tokio::time::timeout(STORE_READ_LIMIT, read_keys(config, roots, &mut reader)).await;
         let catalog = reader.finish();
         findings.extend(find_doubts(&catalog));
         warnings.extend(describe(&catalog, &config.caller.flags));
-        if read.is_err() && !catalog.collections.is_empty() {
+        let is_read = matches!(read, Ok(Ok(())));
+        is_complete &= is_read;
+        if !is_read && !catalog.collections.is_empty() {
             warnings.push(ShownWarning {
-                sentence: "Milvus has too many keys to check here whether Eyrie understands them all".into(),
+                sentence: "not all keys of Milvus could be read in time to check whether Eyrie understands them".into(),
                 next: advice!("after each upgrade of Milvus, run `{}`", command!("drill")).on(&config.caller.flags),
             });
         }
     }
-    Obstacles { findings, warnings }
+    Obstacles { findings, warnings, is_complete }
 }
 
 /// Reads the schemas first, and the keys of logs, which are most of all keys, last.

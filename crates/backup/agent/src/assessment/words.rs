@@ -21,8 +21,8 @@ pub(crate) const UNNAMED_ADVICE: &str =
     "Do not restart Milvus yet. If you need the rows, first copy them to a new collection with a client. Then run";
 
 /// What to do about [`Finding::NotUnderstood`]. It introduces the command `backup drill`.
-pub(crate) const DOUBT_ADVICE: &str =
-    "keep the backup running: it copies everything. Upgrade Eyrie to a release that knows this Milvus, then run";
+pub(crate) const DOUBT_ADVICE: &str = "keep the backup running: it copies everything. Upgrade Eyrie to a release that knows this Milvus; if only a \
+     message is named, a flush of its collection is enough. Then run";
 
 /// What the next step depends on, beside the finding.
 #[derive(Debug, Clone, Copy)]

@@ -11,7 +11,7 @@ use eyrie_catalog::{RecordBody, Revision, Seq, TimelineId, UnixMillis};
 use eyrie_restore::collection::compare::{ComparisonReport, describe_unresolved};
 use eyrie_restore::render::Findings;
 use eyrie_restore::whole::{Digest, RowsPlan, Rpo};
-use eyrie_text::{byte_size, plural, printable};
+use eyrie_text::{byte_size, plural, printable, safe_text};
 use serde::Serialize;
 
 use super::MilvusReport;
@@ -198,7 +198,7 @@ impl DrillReport {
     /// The problems on one line.
     fn problems(&self) -> String {
         let of_comparison = self.comparison.as_ref().map(ComparisonReport::list_recorded_problems);
-        of_comparison.as_ref().unwrap_or(&self.wrong).join("; ").chars().take(DETAIL_CHARS_MAX).collect()
+        safe_text(&of_comparison.as_ref().unwrap_or(&self.wrong).join("; ")).chars().take(DETAIL_CHARS_MAX).collect()
     }
 
     fn checked(&self) -> String {

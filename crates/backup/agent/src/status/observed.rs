@@ -63,6 +63,10 @@ impl Status {
         observed.missing = missing;
     }
 
+    pub(crate) fn set_doubts(&self, doubts: Vec<Finding>) {
+        self.observed().facts.doubts = doubts;
+    }
+
     /// Records that the archive has not responded yet. An agent's first reading of a large catalog may take long.
     pub(crate) fn set_archive_slow(&self, why: String) {
         let has_agent = self.state().phase != Phase::Absent;

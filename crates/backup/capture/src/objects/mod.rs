@@ -356,7 +356,8 @@ impl Mirror {
                 if let Err(error) = &paths {
                     let what = "every object is read and compared, because it is unknown which objects were \
                                 written during the gap";
-                    self.messages.push(("objects", error.clone().context(what).to_string().into()));
+                    let message = Advice::from(format!("{what}: {}. Next: ", error.what()));
+                    self.messages.push(("objects", error.advice().into_iter().fold(message, Advice::and)));
                 }
                 self.tracker.compare_modified(paths.as_ref().ok());
             }

@@ -30,7 +30,7 @@ pub async fn follow(backup: BackupJob, mut options: OpenOptions, stop: BoxFuture
     let mut retry = RetryPolicy::default();
     let mut total = RunSummary::default();
     let current = Arc::new(Mutex::new(RunSummary::default()));
-    let counting = counted(&retry.observe(&reporter), &current, backup.milvus.is_some());
+    let counting = counted(&retry.observe(&reporter), &current, backup.milvus.is_some()).with_flags(reporter.flags());
     let mut opened = Some(BackupJob { reporter: counting.clone(), ..backup });
     loop {
         let run = async {

@@ -3,6 +3,7 @@
 use super::{DamagedFiles, EvidenceDepth, Finding};
 use crate::catalog::{Catalog, Damage, Reading};
 use crate::names;
+use crate::record::Drilled;
 use crate::rows::RowGap;
 use crate::verdict::{Protection, Verdict};
 
@@ -68,8 +69,11 @@ fn find_unknown_key(catalog: &Catalog, point: &Verdict) -> Option<Finding> {
 
 /// What the last drill that has restored the newest point in time did not understand.
 fn find_doubt(catalog: &Catalog) -> Option<Finding> {
-    let drill = &catalog.drills().iter().rfind(|drill| drill.what.ok && drill.what.is_of_newest())?.what;
-    drill.has_doubt().then(|| Finding::NotUnderstood(format!("in the last drill, {}", drill.detail)))
+    let has_result = |drill: &&Drilled| drill.is_of_newest() && (drill.ok || drill.has_doubt());
+    let drill = catalog.drills().iter().map(|past| &past.what).rfind(has_result).filter(|drill| drill.has_doubt())?;
+    // the detail of a failed drill is its failure
+    let detail = if drill.ok { &drill.detail } else { "the rows of a collection stayed unknown" };
+    Some(Finding::NotUnderstood(format!("in the last drill, {detail}")))
 }
 
 /// The newest row log that has ended because the queue did not continue it.

@@ -9,7 +9,7 @@ use eyrie_milvus_formats::local_storage::{LocalLayout, MIGRATION_LOCK, is_nestin
 use eyrie_source::milvus_bucket::MilvusBucket;
 use eyrie_source::milvus_bucket::elsewhere::INSERT_LOGS;
 use eyrie_source::milvus_bucket::local_storage::Nesting;
-use eyrie_text::{command_name, printable};
+use eyrie_text::printable;
 use futures::TryStreamExt;
 use serde::Serialize;
 
@@ -153,9 +153,8 @@ fn describe_unknown_layout(
         return is_downgraded.then(|| {
             format!(
                 "Milvus 3.0.0 or 3.0.1 is running on a folder whose files were moved by a later release: start the \
-                 later release again, or delete {} and run {heal}",
-                folder.join(MIGRATION_LOCK).display(),
-                heal = command_name!("heal")
+                 later release again, or delete {} and run `heal` with the same configuration",
+                folder.join(MIGRATION_LOCK).display()
             )
         });
     }

@@ -14,6 +14,7 @@ use eyrie_restore::limits::RESTORED_QUOTA;
 use eyrie_restore::open::{Addresses, MEMBER_NAME, OpenRequest, Opened, Promotion};
 use eyrie_restore::whole::ClusterTarget;
 use eyrie_server::Server;
+use eyrie_text::Explain;
 use tokio::task::JoinHandle;
 
 use super::{Open, messages};
@@ -44,7 +45,7 @@ pub(super) async fn run(flags: &Open) -> Result<()> {
         Err(error) if error.kind == ErrorKind::Storage(eyrie_object_storage::ErrorKind::NoMatchingKey) => {
             return Err(error);
         }
-        Err(error) => reporter.warn(error.to_string()),
+        Err(error) => reporter.warn(error.explain(flags.settings.typed())),
         Ok(()) => {}
     }
     warn_about_address(etcd, &config, &reporter);
@@ -100,7 +101,8 @@ async fn check_objects(flags: &Open, opened: &Opened, request: OpenRequest, repo
         Ok(None) => {}
         Err(error) => reporter.warn(format!(
             "it is not known whether the archive has all objects; objects are still served, and the check is \
-             repeated at the next start: {error}"
+             repeated at the next start: {}",
+            error.explain(flags.settings.typed())
         )),
     }
 }

@@ -90,7 +90,7 @@ impl Doubts {
             }
             (_, Some(BroadcastKind::Unknown(number))) if may_lack => Doubt::Change(number),
             (Body::Unknown, _) if may_lack => Doubt::Message,
-            (Body::Unreadable, _) => Doubt::Message,
+            (Body::Unreadable, _) if !(message.payload.is_empty() && properties.is_empty()) => Doubt::Message,
             _ => return,
         };
 
