@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 from pymilvus import Function, FunctionType, MilvusClient, MilvusException, connections
 
 from . import embedder
-from .deployment import ADDRESS, EARLY_FLUSHES, Deployment
+from .deployment import ADDRESS, EARLY_FLUSHES, STORED_OUTPUTS, Deployment
 from .fields import HNSW, MINHASH, STRUCT, Field, Index, Release
 from .host import TIMEOUT_SECS, log, retry
 from .known_faults import NO_JSON_STATISTICS, list_harmful_indexes, loads_statistics
@@ -112,6 +112,7 @@ class Application:
         texts = {
             "may_have_text": self.deployment.has_storage_version_3,
             "may_match_text": loads_statistics(self.release, self.deployment),
+            "may_have_hashes": STORED_OUTPUTS in self.deployment.variables,
         }
         draw = partial(draw_collection, self.rng, self.release, database, name, **texts)
         collection = next(filter(fits, iter(draw, None)))

@@ -25,9 +25,11 @@ SETTINGS = [
 # The longer half of the values of a TEXT field go to files of their own. A build without Vortex cannot write these.
 TEXT_SETTING = "DATANODE_TEXT_INLINETHRESHOLD=" + os.environ.get("DATANODE_TEXT_INLINETHRESHOLD", "256")
 EARLY_FLUSHES = "DATANODE_SEGMENT_SYNCPERIOD=5"
+# Without this, the messages of a new Milvus have no outputs of functions for its first minute. Only Milvus can compute a MinHash.
+STORED_OUTPUTS = "FUNCTION_ENABLEWRITEBEFOREMATERIALIZATION=true"
 DRAWN_SETTINGS = [
     [EARLY_FLUSHES],
-    ["DATACOORD_GC_INTERVAL=10", "DATACOORD_GC_DROPTOLERANCE=60"],
+    ["DATACOORD_GC_INTERVAL=10", "DATACOORD_GC_DROPTOLERANCE=60", STORED_OUTPUTS],
 ]
 
 

@@ -92,7 +92,14 @@ class Collection:
 
 
 def draw_collection(
-    rng: Random, release: Release, database: str, name: str, *, may_have_text: bool, may_match_text: bool
+    rng: Random,
+    release: Release,
+    database: str,
+    name: str,
+    *,
+    may_have_text: bool,
+    may_match_text: bool,
+    may_have_hashes: bool,
 ) -> Collection:
     def has(share: float, since: Release = ()) -> bool:
         return release >= since and rng.random() < share
@@ -117,7 +124,7 @@ def draw_collection(
     further = [
         (Field("terms", "SPARSE_FLOAT_VECTOR"), bool(fields[3].options) and has(0.6)),
         (Field("embedding", "FLOAT_VECTOR"), has(0.3, (2, 6))),
-        (Field("hashes", "BINARY_VECTOR"), has(0.3, (3, 0))),
+        (Field("hashes", "BINARY_VECTOR"), has(0.3, (3, 0)) and may_have_hashes),
         (Field("structs", "STRUCT", of_structs, members=draw_members(rng, release)), has(0.25, STRUCT.since)),
         (draw_field(rng, release, "second_vector", VECTORS), has(0.3, (2, 4))),
     ]

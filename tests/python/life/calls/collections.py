@@ -73,6 +73,8 @@ def rename_collection(app: Application) -> object:
 def alter_collection_properties(app: Application) -> object:
     collection = app.choose_collection()
     properties = dict([app.choose(app.list_properties(collection))])
+    if "warmup.scalarField" in properties and app.call(collection, "get_load_state")["state"].name != "NotLoad":
+        raise NotNow
     if app.release >= (2, 6, 2) and not collection.is_dynamic and app.rng.random() < 0.4:
         properties = {"dynamicfield.enabled": True}
         collection.is_dynamic = True
