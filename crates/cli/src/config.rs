@@ -73,7 +73,7 @@ pub(crate) fn parse(text: &str) -> Result<Config> {
     let secrets = fill_in(&mut value, &settings, Path::new(MILVUS_SECRETS));
 
     let text = yaml_serde::to_string(&value).map_err(|error| invalid(error.to_string()).caused_by(error))?;
-    let mut config = Config::parse(&text)?;
+    let mut config = Config::parse_generated(&text)?;
     give_secrets(&mut config, Path::new(MILVUS_SECRETS), &secrets);
     if let Some(section) = &mut config.milvus {
         section.settings.get_or_insert_with(|| path.to_owned());

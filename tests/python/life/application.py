@@ -229,6 +229,9 @@ class Application:
 
     def upsert(self, collection: Collection, count: int) -> None:
         partition, serials = self.choose_rows(collection, count)
+        if collection.has_generated_keys and self.release >= (3, 0, 3):
+            # Milvus queries the keys, so that it can keep them.
+            self.ensure_loaded(collection)
         self.write(collection, "upsert", partition, [collection.draw_row(self.rng, serial) for serial in serials])
 
     def delete(self, collection: Collection, count: int) -> None:

@@ -38,19 +38,21 @@ pub(crate) async fn watch(config: &Config, monitor: &Monitor, reporter: &Reporte
     let mut watcher =
         Watcher { config, section, monitor, reporter, path, handled: BTreeSet::new(), failing_since: None };
 
-    let mut last_read: Option<(Instant, MilvusReleases)> = None;
+    let mut last_read: Option<(Instant, _)> = None;
     loop {
         tokio::time::sleep(RELEASE_WATCH_PAUSE).await;
         let Some(reading) = monitor.archive().borrow().reading.clone() else { continue };
         let releases = MilvusReleases::read(config, &reading.catalog).await;
         monitor.status.set_releases(releases.clone());
-        if last_read.as_ref().is_none_or(|(at, then)| *then != releases || at.elapsed() >= DOUBT_CHECK_EVERY) {
+        // the advice for a doubt ends with a drill
+        let occasion = (releases.clone(), find_last_drill(&reading.catalog).map(|drill| drill.seq));
+        if last_read.as_ref().is_none_or(|(at, then)| *then != occasion || at.elapsed() >= DOUBT_CHECK_EVERY) {
             let obstacles = find_obstacles(config, &reading.catalog).await;
             // a store that fails ends no doubt
             if obstacles.is_complete || !obstacles.findings.is_empty() {
                 monitor.status.set_doubts(obstacles.findings);
             }
-            last_read = Some((Instant::now(), releases.clone()));
+            last_read = Some((Instant::now(), occasion));
         }
         if watcher.needs_drill(&releases, &reading.catalog) && watcher.is_ready(&releases).await {
             watcher.ask_for_drill(releases.names, &reading.catalog);

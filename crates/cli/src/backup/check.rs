@@ -64,9 +64,9 @@ impl Check {
         let mut examination = Examination::of_archive(&archive).await.or_refuse(self.output)?;
         let now = UnixMillis::now();
         examination.add_store(&config, &archive).await;
-        // An agent has read Milvus's keys already, so that each poll need not.
-        if !self.for_init && !config.source.endpoints.is_empty() && !examination.add_agent(&config).await {
+        if !self.for_init && !config.source.endpoints.is_empty() {
             examination.add_obstacles(&config).await;
+            examination.add_agent(&config).await;
         }
         let assessment = assess(&examination.evidence, &self.ages.limits(&config), now);
 

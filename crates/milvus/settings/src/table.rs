@@ -116,7 +116,7 @@ pub const FOLLOWED: [&str; 63] = [
 ];
 
 /// The settings that a backup does not need: they tune Milvus's own client, or Eyrie finds their value in the keys.
-const NOT_NEEDED: [&str; 30] = [
+const NOT_NEEDED: [&str; 32] = [
     // Does not need these settings, nor those below `tls.clusters`.
     "etcd.config.path",
     "etcd.dialKeepAliveTime",
@@ -129,9 +129,11 @@ const NOT_NEEDED: [&str; 30] = [
     "etcd.ssl.tlsMinVersion",
     "kafka.queuedmaxkbytes",
     "kafka.readTimeout",
+    "minio.crt_queue_sizes",
     "minio.listObjectsMaxKeys",
     "minio.logLevel",
     "minio.maxConnections",
+    "minio.multipartCopyThreshold",
     "minio.requestTimeoutMs",
     "minio.ssl.tlsMinVersion",
     "minio.ssl.useCRC32C",

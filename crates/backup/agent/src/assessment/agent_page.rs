@@ -34,7 +34,6 @@ pub(super) async fn read_alarms(config: &Config) -> Option<(Vec<Finding>, Vec<St
         let sentence = alarm.sentence.trim_end_matches('.').to_owned();
         match serde_json::from_value(alarm.state) {
             Ok(AlarmKind::BucketDamaged) => findings.push(Finding::BucketDamaged(sentence)),
-            Ok(AlarmKind::NotUnderstood) => findings.push(Finding::NotUnderstood(sentence)),
             Ok(AlarmKind::ClusterCritical) => findings.push(Finding::Store(StoreFault::Unhealthy(sentence))),
             Ok(kind) if !kind.is_about_agent() => {}
             _ => warnings.push(sentence),

@@ -103,25 +103,19 @@ impl Examination {
         }
     }
 
-    /// Adds what only the agent at `agent.listen` knows, such as damage in Milvus's bucket. Returns whether it responds.
+    /// Adds what only the agent at `agent.listen` knows, such as damage in Milvus's bucket.
     #[boxed]
-    pub async fn add_agent(&mut self, config: &Config) -> bool {
+    pub async fn add_agent(&mut self, config: &Config) {
         match agent_page::read_alarms(config).await {
-            Some((mut findings, warnings)) => {
-                let is_doubt = |finding: &Finding| matches!(finding, Finding::NotUnderstood(_));
-                if self.evidence.findings.iter().any(is_doubt) {
-                    findings.retain(|finding| !is_doubt(finding));
-                }
+            Some((findings, warnings)) => {
                 self.evidence.findings.extend(findings);
                 self.agent_warnings = warnings.into_iter().map(ShownWarning::of_agent_alarm).collect();
-                return true;
             }
             None if self.agent_state() == AgentState::Running && config.milvus.is_some() => {
                 self.agent_warnings = vec![ShownWarning::of_silent_agent(config)];
             }
             None => {}
         }
-        false
     }
 
     /// Whether a backup writes the archive.

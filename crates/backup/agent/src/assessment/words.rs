@@ -312,7 +312,7 @@ fn advise_on_store(fault: &StoreFault, flags: &ArchiveFlags) -> String {
     let recover = command!("recover").quote(flags);
     match fault {
         StoreFault::NotConfigured => {
-            format!("pass --config FILE. If Milvus is lost, run {recover} with this --archive")
+            format!("pass --config FILE. If Milvus is lost, run {recover}")
         }
         StoreFault::NotCompared => "`eyrie doctor` examines Milvus without an archive".into(),
         StoreFault::Unreadable(_) => {

@@ -7,8 +7,8 @@ use eyrie_milvus_formats::{Catalog, Key, ReleaseFault, Roots};
 use eyrie_source::etcd::Source;
 use eyrie_text::{ArchiveFlags, command, printable};
 
-/// The only release of its line that was run.
-const TESTED_RELEASE_OF_3_0: &str = "3.0.0";
+/// The releases of this line that were run.
+const TESTED_RELEASES_OF_3_0: [&str; 2] = ["3.0.0", "3.0.8"];
 /// The keys that show these parts, below the prefix of Milvus's metadata.
 const PREFIXES: [&str; 4] =
     ["session/version", "root-coord/database/db-info/", "root-coord/database/collection-info/", "field-index/"];
@@ -52,7 +52,7 @@ fn warn_of_statistics(release: &str, is_local: bool) -> Option<String> {
 fn list_untested_parts(roots: &Roots, pairs: &[Pair]) -> Vec<String> {
     let mut parts = Vec::new();
     let release = read_release(roots, pairs);
-    if release.starts_with("3.0.") && release != TESTED_RELEASE_OF_3_0 {
+    if release.starts_with("3.0.") && !TESTED_RELEASES_OF_3_0.contains(&release.as_str()) {
         parts.push(format!("Milvus {}", printable(release.as_bytes())));
     }
 
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn only_parts_that_were_never_run_are_named() {
-        assert!(list_parts("2.6.20", "HNSW", "").is_empty() && list_parts("3.0.0", "HNSW", "").is_empty());
+        assert!(["2.6.20", "3.0.0", "3.0.8"].iter().all(|release| list_parts(release, "HNSW", "").is_empty()));
 
         let parts = list_parts("3.0.2", "DISKANN", "s3://lake/birds");
         assert_says!(parts[0], "release", "3.0.2");

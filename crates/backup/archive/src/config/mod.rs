@@ -165,7 +165,19 @@ impl Config {
     /// # Errors
     /// [`ErrorKind::Config`], with the position of the error.
     pub fn parse(text: &str) -> Result<Self> {
-        let config: Self = eyrie_text::yaml::parse(text).map_err(|error| invalid(with_nearest(&error.to_string())))?;
+        Self::parse_with(text, ToString::to_string)
+    }
+
+    /// Like `parse`, for a text that the program has made from the user's. Its positions would mislead.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Config`], with the name of the setting.
+    pub fn parse_generated(text: &str) -> Result<Self> {
+        Self::parse_with(text, eyrie_text::yaml::Error::without_position)
+    }
+
+    fn parse_with(text: &str, describe: fn(&eyrie_text::yaml::Error) -> String) -> Result<Self> {
+        let config: Self = eyrie_text::yaml::parse(text).map_err(|error| invalid(with_nearest(&describe(&error))))?;
         config.check()?;
         Ok(config)
     }

@@ -129,9 +129,11 @@ async fn connect(config: &Config, request: &CollectionRequest) -> Result<Running
 
 /// The section `milvus`, if it has an address.
 pub(super) fn require_address(config: &Config) -> Result<&MilvusSection> {
-    config.milvus.as_ref().filter(|section| section.address.is_some()).ok_or_else(|| {
-        Error::new(ErrorKind::Config, "the address of Milvus is not configured")
-            .advise("set `milvus.address`, or pass --milvus-address HOST:PORT")
+    config.milvus.as_ref().filter(|section| section.address.is_some()).ok_or_else(|| match config.milvus {
+        Some(_) => Error::new(ErrorKind::Config, "the address of Milvus is not configured")
+            .advise("set `milvus.address`, or pass --milvus-address HOST:PORT"),
+        None => Error::new(ErrorKind::Config, "Milvus's bucket is not configured")
+            .advise("pass --config FILE with a section `milvus`, or --bucket ADDRESS and --milvus-address HOST:PORT"),
     })
 }
 
