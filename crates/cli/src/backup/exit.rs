@@ -37,16 +37,27 @@ impl Stop {
     }
 
     /// Prints the error as text or as an event, and returns the exit code.
-    pub(crate) fn print(self, flags: &ArchiveFlags) -> i32 {
+    pub(crate) fn print(mut self, flags: &ArchiveFlags) -> i32 {
+        self.print_once(flags);
+        self.code
+    }
+
+    fn print_once(&mut self, flags: &ArchiveFlags) {
         let event = if self.code == REFUSED { "refused" } else { "failed" };
-        match self.error {
+        match self.error.take() {
             Some((Output::Json, error)) => {
                 crate::progress::json(&serde_json::json!({"event": event, "error": error.explain(flags)}));
             }
             Some((Output::Text, error)) => eprintln!("Error: {}", describe_error(&*error, flags)),
             None => {}
         }
-        self.code
+    }
+}
+
+/// No error goes unseen.
+impl Drop for Stop {
+    fn drop(&mut self) {
+        self.print_once(ArchiveFlags::NONE);
     }
 }
 

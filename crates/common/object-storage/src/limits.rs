@@ -142,6 +142,8 @@ pub const WATCH_REST_FACTOR: u32 = 2;
 pub const WATCH_PAUSE_MAX: Duration = Duration::from_secs(300);
 /// Heartbeat interval of a lock; after three missed heartbeats it is stale.
 pub(crate) const LOCK_HEARTBEAT_EVERY: Duration = Duration::from_secs(20);
+/// A lock of this host is stale after so long without a heartbeat, even if a process has its owner's ID: IDs are reused.
+pub(crate) const LOCAL_LOCK_SILENCE_MAX: Duration = Duration::from_secs(3600);
 /// Maximum number of successive stale locks under one name.
 pub(crate) const STALE_LOCKS_MAX: usize = 1000;
 /// Maximum size of a lock, which has a name and two times.

@@ -9,6 +9,7 @@
 //! succeeds.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use eyrie_basics::UnixMillis;
 use futures::TryStreamExt;
@@ -18,7 +19,7 @@ use sha2::{Digest, Sha256};
 use tokio::task::JoinSet;
 
 use crate::bucket::{Bucket, Created};
-use crate::limits::{LOCK_HEARTBEAT_EVERY, LOCK_LEN_MAX, STALE_LOCKS_MAX};
+use crate::limits::{LOCAL_LOCK_SILENCE_MAX, LOCK_HEARTBEAT_EVERY, LOCK_LEN_MAX, STALE_LOCKS_MAX};
 use crate::{Result, ids};
 
 /// Owner and heartbeat of a lock; times in milliseconds since the Unix epoch.
@@ -180,16 +181,16 @@ impl LockRecord {
 
     /// Whether the owner may still be active.
     fn is_alive(&self) -> bool {
+        let silent = Duration::from_millis(UnixMillis::now().unsigned().saturating_sub(self.beat_ms));
         if let Some((host, pid)) = host_and_pid(&self.writer)
             && host == ids::host()
         {
             return match pid == std::process::id() {
                 true => ACTIVE_RUNS.lock().contains(&self.writer),
-                false => std::path::Path::new(&format!("/proc/{pid}")).exists(),
+                false => silent < LOCAL_LOCK_SILENCE_MAX && std::path::Path::new(&format!("/proc/{pid}")).exists(),
             };
         }
-        let silent = UnixMillis::now().unsigned().saturating_sub(self.beat_ms);
-        u128::from(silent) < (LOCK_HEARTBEAT_EVERY * 3).as_millis()
+        silent < LOCK_HEARTBEAT_EVERY * 3
     }
 
     fn bytes(&self) -> Vec<u8> {
@@ -219,6 +220,15 @@ mod tests {
     async fn names(bucket: &Bucket) -> Vec<String> {
         let all: Vec<_> = bucket.list("").try_collect().await.unwrap();
         all.into_iter().map(|entry| entry.key).collect()
+    }
+
+    #[test]
+    fn a_process_that_has_got_the_id_of_a_dead_owner_does_not_keep_its_lock() {
+        let is_alive = |silent: Duration| {
+            let beat_ms = UnixMillis::now().unsigned() - silent.as_secs() * 1000;
+            LockRecord { writer: format!("{}:1:a", ids::host()), began_ms: beat_ms, beat_ms }.is_alive()
+        };
+        assert_eq!([LOCK_HEARTBEAT_EVERY * 4, LOCAL_LOCK_SILENCE_MAX].map(is_alive), [true, false]);
     }
 
     /// Exactly one of several concurrent processes acquires the lock, with and without a stale one.

@@ -104,7 +104,7 @@ pub struct Details {
     pub advises_new_target: bool,
 }
 
-eyrie_text::error_type!(ErrorKind, Advice, Details);
+eyrie_text::error_type!(ErrorKind, Advice, Box<Details>);
 
 impl Error {
     /// An invalid request, which `cause` describes.

@@ -19,7 +19,7 @@ const NAMES_SHOWN_MAX: usize = 5;
 
 /// What the keys of Milvus say about its collections.
 #[derive(Debug, Default)]
-pub struct Obstacles {
+pub(crate) struct Obstacles {
     /// One for each reason why collections are not understood.
     pub findings: Vec<Finding>,
     /// One for each reason why collections can only be restored with the whole Milvus.
@@ -30,7 +30,7 @@ pub struct Obstacles {
 
 /// Reads the Milvus instances of an archive from the store.
 #[boxed]
-pub async fn find_obstacles(config: &Config, archive: &eyrie_catalog::Catalog) -> Obstacles {
+pub(crate) async fn find_obstacles(config: &Config, archive: &eyrie_catalog::Catalog) -> Obstacles {
     let mut is_complete = true;
     let mut findings = Vec::new();
     let mut warnings = Vec::new();

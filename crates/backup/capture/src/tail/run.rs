@@ -301,9 +301,12 @@ impl Run<'_> {
 
     /// Ends a `take` whose source does not respond. What was received is stored.
     async fn give_up_silent_source(&mut self) -> Result<()> {
-        let Some(cause) = self.unresponsive.too_long(Instant::now()).map(str::to_owned) else { return Ok(()) };
+        let Some(failure) = self.unresponsive.too_long(Instant::now()).cloned() else { return Ok(()) };
         self.flush().await?;
-        Err(etcd::unreachable("watch for changes", self.backup.source.endpoints(), cause))
+        Err(match failure.kind {
+            eyrie_archive::ErrorKind::SourceUnavailable => failure,
+            _ => etcd::unreachable("watch for changes", self.backup.source.endpoints(), failure.cause),
+        })
     }
 
     /// Processes an event of the source. Returns an error if the history can't be continued.
@@ -316,9 +319,10 @@ impl Run<'_> {
             return Some(Error::new(ErrorKind::HistoryCompacted, cause));
         }
         match event {
-            SourceEvent::ConnectionLost(why) => {
+            SourceEvent::ConnectionLost(failure) => {
+                let why = failure.cause.clone();
                 self.backup.reporter.report(Event::Silent { why: why.clone() });
-                if self.unresponsive.failed(why.clone(), Instant::now()) {
+                if self.unresponsive.failed(failure, Instant::now()) {
                     self.backup.reporter.warn(format!("the source does not respond; retrying: {why}"));
                 }
             }

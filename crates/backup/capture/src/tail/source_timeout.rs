@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use eyrie_archive::Error;
+
 use crate::limits::{SILENCE_AT_FIRST_MAX, SILENCE_LATER_MAX, SILENCE_LOG_INTERVAL};
 
 /// How long the source has not responded, and what was reported.
@@ -10,17 +12,17 @@ pub(super) struct UnresponsiveSource {
     /// Whether the source has responded in this run.
     has_responded: bool,
     since: Option<Instant>,
-    cause: String,
+    failure: Option<Error>,
     reported_at: Option<Instant>,
 }
 
 impl UnresponsiveSource {
     /// Records a failure. Returns whether to report it: the first one, a new reason, and once a minute.
-    pub(super) fn failed(&mut self, cause: String, now: Instant) -> bool {
+    pub(super) fn failed(&mut self, failure: Error, now: Instant) -> bool {
         self.since.get_or_insert(now);
-        let known =
-            cause == self.cause && self.reported_at.is_some_and(|reported_at| now < reported_at + SILENCE_LOG_INTERVAL);
-        self.cause = cause;
+        let known = self.failure.as_ref().is_some_and(|last| last.cause == failure.cause)
+            && self.reported_at.is_some_and(|reported_at| now < reported_at + SILENCE_LOG_INTERVAL);
+        self.failure = Some(failure);
         if !known {
             self.reported_at = Some(now);
         }
@@ -40,9 +42,9 @@ impl UnresponsiveSource {
     }
 
     /// The last error, if a run that must end has waited long enough.
-    pub(super) fn too_long(&self, now: Instant) -> Option<&str> {
+    pub(super) fn too_long(&self, now: Instant) -> Option<&Error> {
         let most: Duration = if self.has_responded { SILENCE_LATER_MAX } else { SILENCE_AT_FIRST_MAX };
-        self.since.filter(|since| now >= *since + most).map(|_| self.cause.as_str())
+        self.since.filter(|since| now >= *since + most).and(self.failure.as_ref())
     }
 }
 
@@ -60,13 +62,13 @@ mod tests {
         let mut reported = Vec::new();
         for second in 0..200 {
             let cause = if second < 90 { "refused" } else { "no route" };
-            if source.failed(cause.into(), at(second)) {
+            if source.failed(Error::new(eyrie_archive::ErrorKind::SourceUnavailable, cause), at(second)) {
                 reported.push(second);
             }
         }
         assert_eq!(reported, [0, 60, 90, 150]);
         assert_eq!(source.too_long(begin + SILENCE_LATER_MAX - Duration::from_secs(1)), None);
-        assert_eq!(source.too_long(begin + SILENCE_LATER_MAX), Some("no route"));
+        assert_eq!(source.too_long(begin + SILENCE_LATER_MAX).unwrap().cause, "no route");
 
         assert!(source.ended() && !source.ended());
         assert!(source.too_long(at(1_000_000)).is_none());

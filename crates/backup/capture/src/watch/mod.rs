@@ -82,7 +82,7 @@ pub enum SourceEvent {
         at: UnixMillis,
     },
     /// The connection was lost and is being retried.
-    ConnectionLost(String),
+    ConnectionLost(eyrie_archive::Error),
 }
 
 /// The next revision is compacted.

@@ -234,7 +234,7 @@ impl WatchTask {
                 return Err(failure.into());
             }
             log::debug!("the watch of the source has ended: {}", error.wire_text());
-            self.emit(SourceEvent::ConnectionLost(failure.cause)).await?;
+            self.emit(SourceEvent::ConnectionLost(failure)).await?;
             self.source.client().forget().await;
             self.turn += 1;
             tokio::time::sleep(backoff.next_pause()).await;

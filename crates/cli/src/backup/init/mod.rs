@@ -124,7 +124,7 @@ impl Init {
             return step.run().await;
         }
         if self.print {
-            return self.print_files().map(|()| DONE).map_err(|error| refused(error));
+            return self.print_files().map(|()| DONE).map_err(refused);
         }
 
         // an error may refer to what was found
@@ -134,7 +134,7 @@ impl Init {
         facts::print(true);
         // also after a failure, since the agent may already encrypt to this key
         line(&format!("\n{}", prepared.key_advice));
-        outcome.map_err(|error| failed(error))
+        outcome.map_err(failed)
     }
 
     fn request(&self) -> InitRequest {
