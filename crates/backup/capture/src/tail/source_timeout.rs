@@ -50,6 +50,8 @@ impl UnresponsiveSource {
 
 #[cfg(test)]
 mod tests {
+    use eyrie_archive::ErrorKind;
+
     use super::*;
 
     #[test]
@@ -62,7 +64,7 @@ mod tests {
         let mut reported = Vec::new();
         for second in 0..200 {
             let cause = if second < 90 { "refused" } else { "no route" };
-            if source.failed(Error::new(eyrie_archive::ErrorKind::SourceUnavailable, cause), at(second)) {
+            if source.failed(Error::new(ErrorKind::SourceUnavailable, cause), at(second)) {
                 reported.push(second);
             }
         }
@@ -78,7 +80,7 @@ mod tests {
     fn a_source_that_never_responded_times_out_sooner() {
         let mut source = UnresponsiveSource::default();
         let begin = Instant::now();
-        assert!(source.failed("refused".into(), begin));
-        assert_eq!(source.too_long(begin + SILENCE_AT_FIRST_MAX), Some("refused"));
+        assert!(source.failed(Error::new(ErrorKind::SourceUnavailable, "refused"), begin));
+        assert_eq!(source.too_long(begin + SILENCE_AT_FIRST_MAX).unwrap().cause, "refused");
     }
 }
