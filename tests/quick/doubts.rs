@@ -34,6 +34,9 @@ fn an_unknown_key_of_one_collection_is_named_before_a_loss_and_ends_every_claim_
     let (code, check) = milvus.try_backup("check --archive-only --max-age 3650d")?;
     ensure!(code == 2 && check.contains("the rows of default.birds stayed unknown"), "{code}: {check}");
 
+    let (code, history) = milvus.try_backup("history")?;
+    ensure!(code == 3 && history.contains("MAY BE MISSING"), "{code}: {history}");
+
     let (code, report) = milvus.try_backup("restore --data-dir after --to-bucket ./after-bucket --empty-queue")?;
     assert_eq!(code, 3, "{report}");
     ensure!(report.contains("the result is UNKNOWN") && !report.contains("Restored and verified"), "{report}");

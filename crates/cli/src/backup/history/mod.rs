@@ -12,6 +12,7 @@ use eyrie_archive::point_in_time::{parse_at_or_label, parse_until};
 use eyrie_archive::typed_time::{local_time, localize_times};
 use eyrie_archive::wording::plural;
 use eyrie_archive::{Archive, Error, ErrorKind, Result, differs_from_pin};
+use eyrie_catalog::assessment::{Evidence, Finding};
 use eyrie_catalog::{PointInTime, Reading, TimelineId, UnixMillis};
 use eyrie_object_storage as storage;
 use eyrie_restore::collection::undo::{UnusualRequests, list_written_seconds};
@@ -23,7 +24,7 @@ use serde_json::json;
 use self::drops::Drops;
 use self::summary::Summary;
 use super::settings::Settings;
-use super::{DONE, Output, until_stopped};
+use super::{DONE, Output, UNKNOWN, until_stopped};
 use crate::output::{is_verbose, stream, until_pipe_closes};
 use crate::serve::flags::nearest_of;
 
@@ -145,8 +146,9 @@ impl History {
             tokio::task::yield_now().await;
             let others = history.list_other_collections();
             self.conclude(&archive, &reading, &printer, &others).await;
-            return Ok(DONE);
+            return Ok(if warn_of_doubt(&reading) { UNKNOWN } else { DONE });
         }
+        warn_of_doubt(&reading);
 
         // from here on, each round reads only the newest files
         archive.release_holds().await;
@@ -354,6 +356,17 @@ fn describe_unknown_collection(wanted: &str, others: &[String]) -> Option<String
     let hint = near.map(|name| format!(" Did you mean `{}`?", eyrie_text::printable(name))).unwrap_or_default();
     let wanted = eyrie_text::printable(wanted);
     (!others.is_empty()).then(|| format!("No collection `{wanted}` was found in this part of the history.{hint}"))
+}
+
+/// Writes that this release does not understand are in no count. Returns whether the last drill has met any such thing.
+fn warn_of_doubt(reading: &Reading) -> bool {
+    let findings = Evidence::of(reading).findings;
+    let Some(Finding::NotUnderstood(doubt)) = findings.iter().find(|one| matches!(one, Finding::NotUnderstood(_)))
+    else {
+        return false;
+    };
+    eprintln!("\nThis history MAY BE MISSING changes and writes: {doubt}.");
+    true
 }
 
 /// Explains a history without entries. `began_ms` is the time of the oldest intact full snapshot.
