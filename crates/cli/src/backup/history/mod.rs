@@ -144,8 +144,7 @@ impl History {
         if !self.follow {
             // a closed pipe ends the command here
             tokio::task::yield_now().await;
-            let others = history.list_other_collections();
-            self.conclude(&archive, &reading, &printer, &others).await;
+            self.conclude(&archive, &reading, &printer, &history.list_other_collections()).await;
             return Ok(if warn_of_doubt(&reading) { UNKNOWN } else { DONE });
         }
         warn_of_doubt(&reading);
