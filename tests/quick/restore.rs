@@ -95,10 +95,12 @@ fn a_damaged_object_is_found_and_never_restored() -> Result<()> {
     milvus.replay_with_backups()?;
     milvus.backup("verify --read-data")?;
 
-    let (pack, mut content) = files(&milvus.path("archive/packs"))?.pop_first().context("a pack")?;
-    let middle = content.len() / 2;
-    content[middle] ^= 1;
-    std::fs::write(milvus.path("archive/packs").join(&pack), content)?;
+    // A single changed byte could hit an index file, which a restore may leave out.
+    for (pack, mut content) in files(&milvus.path("archive/packs"))? {
+        let quarter = content.len() / 4;
+        content[quarter..3 * quarter].iter_mut().for_each(|byte| *byte ^= 1);
+        std::fs::write(milvus.path("archive/packs").join(&pack), content)?;
+    }
     milvus.lose_all()?;
 
     for line in ["restore --data-dir eyrie-store/data", "verify --read-data"] {
