@@ -181,3 +181,6 @@ pub(crate) const PLAN_COUNT_LIMIT: std::time::Duration = std::time::Duration::fr
 
 /// Milvus advances its clock in steps of 50 ms, so a clock that has stopped is at most a few steps before its saved limit.
 pub(crate) const STOPPED_CLOCK_MARGIN_MS: u64 = 250;
+
+/// A newer Milvus may send nothing but unknown messages, so the history reports them once an hour.
+pub(crate) const HISTORY_NOT_UNDERSTOOD_MS: u64 = 3_600_000;

@@ -117,7 +117,9 @@ mod tests {
     #[test]
     fn exactly_the_understood_messages_have_a_kind() {
         for (verdict, number) in list_lines("value messages.MessageType ") {
-            let pairs = [("_v", "1"), ("_tt", "1"), ("_h", ""), ("_t", number)];
+            // an insert must name its segment
+            let header = if number == "2" { "CAESCAgCEAciAggD" } else { "" };
+            let pairs = [("_v", "1"), ("_tt", "1"), ("_h", header), ("_t", number)];
             let mut properties: Properties = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
             let is_of_shard = LogMessage::decode(&properties, &[]).body != Body::Unknown;
             properties.insert("_bh".into(), String::new());

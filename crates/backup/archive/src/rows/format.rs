@@ -34,6 +34,9 @@ pub struct RowCount {
 }
 
 impl RowCount {
+    /// Stands for the collection in a count of messages that the agent did not understand. `inserted` is their number.
+    pub const NOT_UNDERSTOOD: CollectionId = CollectionId(0);
+
     /// Adds the rows of another count of the same second.
     pub fn add_rows(&mut self, other: Self) {
         self.at_ms = self.at_ms.min(other.at_ms);

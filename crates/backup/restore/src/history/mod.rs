@@ -34,7 +34,7 @@ use self::query::Bounds;
 pub use self::query::{HistoryQuery, KeySelection, KindFilter};
 use self::rows::{RowChange, RowHistory};
 pub use self::write_runs::{WriteRun, WriteRuns};
-use crate::limits::HISTORY_FETCHES;
+use crate::limits::{HISTORY_FETCHES, HISTORY_NOT_UNDERSTOOD_MS};
 
 /// Receives the entries, oldest first.
 pub trait Sink: FnMut(HistoryEntry) + Send {}
@@ -50,6 +50,8 @@ pub struct History {
     position: Option<Position>,
     milvus: Deployments,
     rows: RowHistory,
+    /// The last report of a message that the agent did not understand.
+    not_understood_ms: Option<UnixMillis>,
     has_milvus: bool,
     skippable: Option<WithoutMilvus>,
     /// The value of the one selected key.
@@ -74,11 +76,17 @@ impl History {
             position: None,
             milvus,
             rows: RowHistory::default(),
+            not_understood_ms: None,
             has_milvus: false,
             skippable: None,
             value: None,
             selected,
         })
+    }
+
+    /// Whether the agent has understood every message of the reported time.
+    pub fn has_all_writes(&self) -> bool {
+        self.not_understood_ms.is_none()
     }
 
     /// Reports everything in the catalog that was not reported yet. After an error, it continues at the same place.
@@ -217,7 +225,20 @@ impl History {
     fn report_rows(&mut self, timeline: &Timeline, before_ms: UnixMillis, sink: &mut dyn Sink) {
         let Some(position) = self.position else { return };
         for (at_ms, change) in self.rows.take_before(before_ms) {
+            let now = Position { at_ms, ..position };
+            if self.bounds.is_before(now) || self.bounds.is_after(now) {
+                continue;
+            }
             let what = match change {
+                RowChange::NotUnderstood => {
+                    if self.not_understood_ms.is_some_and(|last| at_ms.since(last) < HISTORY_NOT_UNDERSTOOD_MS) {
+                        continue;
+                    }
+                    self.not_understood_ms = Some(at_ms);
+                    let detail = "writes of the next hour may be missing here: the agent has not understood all of \
+                                  Milvus's messages";
+                    EntryContent::Interruption { kind: "gap", action: "found", detail: detail.into() }
+                }
                 RowChange::Unknown { cause } => {
                     EntryContent::Interruption { kind: "gap", action: "found", detail: cause }
                 }
@@ -228,8 +249,7 @@ impl History {
                     EntryContent::Milvus(event)
                 }
             };
-            let now = Position { at_ms, ..position };
-            if self.is_selected(&what) && !self.bounds.is_before(now) && !self.bounds.is_after(now) {
+            if self.is_selected(&what) {
                 sink(HistoryEntry {
                     before_ms: Some(UnixMillis(at_ms.0 - 1)),
                     ..HistoryEntry::new(now, None, true, what)

@@ -17,6 +17,7 @@ use crate::limits::HISTORY_HEADS_LEN_MAX;
 pub(super) enum RowChange {
     Rows { collection: CollectionId, action: Action, rows: u64 },
     Unknown { cause: String },
+    NotUnderstood,
 }
 
 /// Reads on in the row logs of one timeline.
@@ -99,6 +100,10 @@ impl RowHistory {
         let seconds = ..=(before_ms.0 / 1000, CollectionId(i64::MAX));
         for (_, count) in self.counts.extract_if(seconds, |_, count| count.at_ms < before_ms) {
             let RowCount { at_ms, collection, inserted, deleted, upserted, .. } = count;
+            if collection == RowCount::NOT_UNDERSTOOD {
+                changes.push((at_ms, RowChange::NotUnderstood));
+                continue;
+            }
             let actions = [(Action::Deleted, deleted), (Action::Upserted, upserted), (Action::Inserted, inserted)];
             let actions = actions.into_iter().filter(|(_, rows)| *rows > 0);
             changes.extend(actions.map(|(action, rows)| (at_ms, RowChange::Rows { collection, action, rows })));

@@ -38,6 +38,11 @@ impl PartBuilder {
         }
     }
 
+    /// Counts a message that may change rows in a way that this release does not understand.
+    pub(super) fn count_unknown(&mut self, time: HybridTs) {
+        self.requests.entry((RowCount::NOT_UNDERSTOOD, time)).or_default().0 += 1;
+    }
+
     /// Adds a message that only precedes those, such as a time tick.
     pub(super) fn add_context(&mut self, channel: &str, message: &Message) {
         encode_message(&mut self.content, channel, message.decode().time, message);

@@ -354,6 +354,10 @@ impl LogState {
         self.part.add(channel, message, decoded.time);
         self.newest = self.newest.max(decoded.time);
         self.mark.newest_ms = self.mark.newest_ms.max(millis_of(decoded.time));
+        if !decoded.has_known_extent() {
+            // an unreadable message has no time of its own
+            self.part.count_unknown(self.newest);
+        }
     }
 }
 

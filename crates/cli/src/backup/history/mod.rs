@@ -145,9 +145,9 @@ impl History {
             // a closed pipe ends the command here
             tokio::task::yield_now().await;
             self.conclude(&archive, &reading, &printer, &history.list_other_collections()).await;
-            return Ok(if warn_of_doubt(&reading) { UNKNOWN } else { DONE });
+            return Ok(if warn_of_doubt(&reading, &history) { UNKNOWN } else { DONE });
         }
-        warn_of_doubt(&reading);
+        warn_of_doubt(&reading, &history);
 
         // from here on, each round reads only the newest files
         archive.release_holds().await;
@@ -357,14 +357,15 @@ fn describe_unknown_collection(wanted: &str, others: &[String]) -> Option<String
     (!others.is_empty()).then(|| format!("No collection `{wanted}` was found in this part of the history.{hint}"))
 }
 
-/// Writes that this release does not understand are in no count. Returns whether the last drill has met any such thing.
-fn warn_of_doubt(reading: &Reading) -> bool {
+/// What this release does not understand is in no entry. Returns whether the row log or the last drill has such a thing.
+fn warn_of_doubt(reading: &Reading, history: &history::History) -> bool {
     let findings = Evidence::of(reading).findings;
-    let Some(Finding::NotUnderstood(doubt)) = findings.iter().find(|one| matches!(one, Finding::NotUnderstood(_)))
-    else {
-        return false;
+    let cause = match findings.iter().find(|one| matches!(one, Finding::NotUnderstood(_))) {
+        Some(Finding::NotUnderstood(doubt)) => doubt.as_str(),
+        _ if history.has_all_writes() => return false,
+        _ => "the agent has not understood all of Milvus's messages. Upgrade Eyrie",
     };
-    eprintln!("\nThis history MAY BE MISSING changes and writes: {doubt}.");
+    eprintln!("\nThis history MAY BE MISSING changes and writes: {cause}.");
     true
 }
 

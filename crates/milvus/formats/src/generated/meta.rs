@@ -565,6 +565,8 @@ pub struct WalCheckpoint {
     pub message_id: ::core::option::Option<MessageId>,
     #[prost(uint64, tag = "2")]
     pub time_tick: u64,
+    #[prost(int64, tag = "3")]
+    pub recovery_magic: i64,
 }
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -39,6 +39,8 @@ pub struct Catalog {
     pub segments: SegmentTable,
     /// For each channel, the time up to which its data is in object storage. A dropped channel has none.
     pub checkpoints: BTreeMap<String, HybridTs>,
+    /// The checkpoints of the physical channels whose streaming nodes recover from their own state.
+    pub node_checkpoints: BTreeMap<String, HybridTs>,
     /// What the keys say about the message queue.
     pub queue_evidence: QueueEvidence,
     /// Imports in progress.
@@ -283,6 +285,9 @@ impl Catalog {
             }
             (Key::ChannelCheckpoint(channel), Value::Position(position)) if !HybridTs(position.timestamp).is_end() => {
                 self.checkpoints.insert(channel, HybridTs(position.timestamp));
+            }
+            (Key::Wal(physical, _), Value::WalCheckpoint(checkpoint)) if checkpoint.has_own_state() => {
+                self.node_checkpoints.insert(physical, HybridTs(checkpoint.time_tick));
             }
             (Key::CompactionTask(_, _, plan), Value::CompactionTask(task)) => {
                 self.compactions.insert(plan, task);

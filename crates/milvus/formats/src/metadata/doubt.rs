@@ -127,6 +127,10 @@ impl FromIterator<(CollectionId, Doubt)> for Doubts {
 impl DoubtFinder {
     /// Takes a key of a known class, with its value if that can be decoded.
     pub(crate) fn add(&mut self, key: &Key, value: &[u8], decoded: Option<&Value>) {
+        if matches!(decoded, Some(Value::WalCheckpoint(checkpoint)) if checkpoint.has_own_state()) {
+            // Rows and deletes before such a checkpoint may be in files that only the node's keys name.
+            return self.add_unknown(&key.to_string(), &[]);
+        }
         let doubt = match decoded {
             None => Some(Doubt::Value(key.to_string())),
             Some(Value::Segment(segment)) if !STORAGE_VERSIONS.contains(&segment.storage_version) => {

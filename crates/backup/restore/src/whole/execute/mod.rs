@@ -12,6 +12,7 @@ mod data_dirs;
 mod objects;
 mod recorder;
 mod snapshot_file;
+mod summaries;
 
 use std::fs::File;
 
@@ -99,6 +100,8 @@ impl PreparedRestore {
             let has_queue = rows.is_some() || changes.old_queue.is_some() && !plan.milvus.is_empty();
             has_queue && changes.queue_use != OldQueueUse::Untouched && !changes.queue.is_private()
         });
+        // a drill or `open` must not touch the bucket of a running Milvus
+        let is_private = request.changes.as_ref().is_some_and(|changes| changes.queue.is_private());
         // the rebuild is the last reader, and its files go with it
         archive.row_cache.clear();
         let mut marker = None;
@@ -107,6 +110,9 @@ impl PreparedRestore {
             if let Some(rows) = rows {
                 reporter.step("rebuilding the message queue");
                 rows.rebuild(&archive).await?;
+            }
+            if let Some(target) = objects.target.as_ref().filter(|_| !is_private) {
+                summaries::end_summaries(&plan, target).await?;
             }
             if replaces_milvus {
                 archive.mark_restore().await;

@@ -99,7 +99,11 @@ impl NewChannel {
 
 /// The messages of a request that are replayed. What is left of a transaction keeps its beginning and its commit.
 fn select<'r>(replay: &Replay, channel: &str, request: &'r Request<Message>) -> impl Iterator<Item = &'r Message> {
-    let is_wanted = |message: &LogMessage<'_>| replay.accepts(channel, message) || replay.repeats(channel, message);
+    // The last message of a transaction is its commit.
+    let last = decode_all(request).zip(&request.messages).last();
+    let is_carried = last.is_some_and(|(message, stored)| replay.carries(channel, &message, &stored.properties));
+    let is_wanted =
+        |message: &LogMessage<'_>| is_carried || replay.accepts(channel, message) || replay.repeats(channel, message);
     let has_any = decode_all(request).any(|message| is_wanted(&message));
     let is_kept =
         |message: LogMessage<'_>| has_any && matches!(message.body, Body::Begin | Body::Commit) || is_wanted(&message);

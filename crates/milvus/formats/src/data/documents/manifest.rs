@@ -33,7 +33,7 @@ pub(super) const CONTAINER: &[u8] = b"Obj\x01";
 const BARE_MAGIC: i32 = 0x4D49_4C56;
 const BARE_VERSIONS: std::ops::RangeInclusive<i32> = 1..=5;
 /// The fields of all records in a manifest. Any other may name files, or say that rows do not count.
-const KNOWN_NAMES: [&str; 22] = [
+const KNOWN_NAMES: &[&str] = &[
     "column_groups",
     "columns",
     "files",
@@ -56,7 +56,12 @@ const KNOWN_NAMES: [&str; 22] = [
     "total_rows",
     "valid_rows",
     "file_size_bytes",
+    "index_file_keys",
 ];
+/// Further fields of the releases after Milvus 3.0, which only describe files.
+const DESCRIBING_NAMES: &str = "file_size memory_size total_bytes summary file_size_missing_mask \
+    memory_size_missing_mask index_name index_id build_id index_version num_rows serialized_size mem_size \
+    current_index_version current_scalar_index_version index_store_path_version";
 
 #[derive(Deserialize)]
 struct Manifest<S> {
@@ -77,6 +82,18 @@ struct ColumnGroup {
 #[derive(Deserialize)]
 struct File {
     path: String,
+    /// After Milvus 3.0, the `path` of an index is a folder with these files.
+    #[serde(default)]
+    index_file_keys: Vec<String>,
+}
+
+impl File {
+    fn into_paths(self) -> Vec<String> {
+        if self.index_file_keys.is_empty() {
+            return vec![self.path];
+        }
+        self.index_file_keys.iter().map(|name| format!("{}/{name}", self.path)).collect()
+    }
 }
 
 #[derive(Deserialize)]
@@ -127,7 +144,8 @@ pub(super) fn read_record<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error>
     // Prevents large allocations for corrupt lengths. This is a global setting; only the first call has an effect.
     max_allocation_bytes(MANIFEST_TEXT_BYTES_MAX);
     let record = if bytes.starts_with(CONTAINER) { read_container(bytes)?.1 } else { bare(bytes)? };
-    refuse_unknown_names(&record, &|name| KNOWN_NAMES.contains(&name))?;
+    let is_known = |name: &str| KNOWN_NAMES.contains(&name) || DESCRIBING_NAMES.split(' ').any(|known| known == name);
+    refuse_unknown_names(&record, &is_known)?;
     from_value::<T>(&record).map_err(Error::of_document)
 }
 
@@ -197,7 +215,8 @@ pub(super) fn read_datum(schema: &Schema, mut bytes: &[u8]) -> Result<Value, Err
 }
 
 fn files<S: Into<Vec<String>>>(manifest: Manifest<S>) -> Vec<(Listed, String)> {
-    let all = |listed: Listed, files: Vec<File>| files.into_iter().map(move |file| (listed, file.path));
+    let all =
+        |listed: Listed, files: Vec<File>| files.into_iter().flat_map(File::into_paths).map(move |path| (listed, path));
     let rows = manifest.column_groups.into_iter().flat_map(|group| all(Listed::Rows, group.files));
     let stats = manifest.stats.into_values().flat_map(Into::into).map(|path| (Listed::Statistics, path));
     rows.chain(all(Listed::Deletes, manifest.delta_logs))

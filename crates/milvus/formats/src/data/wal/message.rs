@@ -126,6 +126,15 @@ impl<'m> LogMessage<'m> {
         Some((rows.path.collection, Doubt::Field(unknown)))
     }
 
+    /// Whether [`Self::body`] says how many rows the message changes, if any.
+    pub fn has_known_extent(&self) -> bool {
+        match self.body {
+            Body::Unknown => false,
+            Body::Unreadable => self.payload.is_empty(),
+            _ => self.unknown_in_header.is_none(),
+        }
+    }
+
     /// Fails if there is such a doubt.
     pub(crate) fn check_understood(&self) -> Result<(), Error> {
         self.find_doubt().map_or(Ok(()), |(_, doubt)| Err(invalid(doubt.to_sentence())))

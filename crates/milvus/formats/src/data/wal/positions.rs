@@ -45,6 +45,8 @@ struct Progress {
     id: String,
     queue: Option<NamedQueue>,
     is_switching: bool,
+    /// See [`super::node_state`].
+    has_own_state: bool,
 }
 
 /// One shard of a collection.
@@ -146,6 +148,10 @@ impl LogPositions {
         }
 
         for shard in &mut positions.shards {
+            if let Some(node) = positions.streaming.get(&shard.physical).filter(|node| node.has_own_state) {
+                shard.follow(node);
+                continue;
+            }
             let Some(at) = checkpoints.remove(&shard.channel) else { continue };
             let queue = NamedQueue::of_position(at.wal_name, at.timestamp);
             let has_id = !at.msg_id.is_empty() || queue.is_some();
@@ -354,9 +360,11 @@ impl LogPositions {
     fn add_progress(&mut self, physical: String, value: &[u8]) -> Result<(), prost::DecodeError> {
         self.has_streaming_channels = true;
         let checkpoint = proto::WalCheckpoint::decode(value)?;
+        let has_own_state = checkpoint.has_own_state();
         let id = checkpoint.message_id.unwrap_or_default();
 
         let progress = Progress {
+            has_own_state,
             time: HybridTs(checkpoint.time_tick),
             queue: NamedQueue::of_position(id.wal_name, checkpoint.time_tick),
             id: id.id,
@@ -387,6 +395,19 @@ impl LogPositions {
                 checkpoint_id,
                 queue: None,
             });
+        }
+    }
+}
+
+impl Shard {
+    /// Takes the checkpoint of a node that needs every later message, also that of the shard's creation.
+    fn follow(&mut self, node: &Progress) {
+        self.checkpoint = node.time;
+        self.checkpoint_id = node.queue.and_then(|queue| node.parse(queue.kind?)).map(|(_, id)| id);
+        self.queue = node.queue;
+        if node.time < self.created {
+            self.created = node.time;
+            self.start_id.clone_from(&self.checkpoint_id);
         }
     }
 }

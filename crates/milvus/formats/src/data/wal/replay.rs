@@ -14,14 +14,16 @@ use super::delete_order::{DeleteOrder, HiddenDeletes};
 use super::schemas::{ID_OF_FIELD, Schemas};
 use super::segment_folders::{SegmentFolders, describe_empty_folder};
 use super::stored_segments::count_rows;
-use super::{Body, KeySample, LogMessage, LogPositions, ReplayedSegment, ReplayedShard, Rows, Shard};
+use super::{
+    Body, KeySample, LogMessage, LogPositions, NamedQueue, Properties, ReplayedSegment, ReplayedShard, Rows, Shard,
+};
 use crate::broadcast::{Broadcast, BroadcastKind, is_finished_task};
 use crate::data::logical::stored_segments::STORAGE_WITH_MANIFEST;
 use crate::data::object::ObjectRoot;
-use crate::ids::{CollectionId, FieldId, HybridTs, PartitionId, SegmentPath, TaskId};
+use crate::ids::{CollectionId, FieldId, HybridTs, PartitionId, SegmentPath, TaskId, physical_of};
 use crate::limits::{LOG_ENDS_KEPT, REPEATED_DELETES_AGE_MAX_MS};
 use crate::metadata::imports::{ImportCommit, STATE_OF_JOB, is_decided};
-use crate::metadata::key::{Key, LogKind};
+use crate::metadata::key::{Key, LogKind, WalKey};
 use crate::metadata::roots::Roots;
 use crate::metadata::segment::count_manifest_rows;
 use crate::metadata::value::{DROPPED_STATES, SegmentLevel, SegmentState, TOMBSTONE};
@@ -71,6 +73,8 @@ pub struct Replay {
     log_ends: BTreeSet<HybridTs>,
     /// Whether the streaming service has set the checkpoints.
     is_streaming: bool,
+    /// The physical channels whose nodes get every message: see [`super::node_state`].
+    verbatim: BTreeSet<String>,
     /// Later messages are left out.
     until: HybridTs,
 
@@ -142,6 +146,14 @@ impl Replay {
         self.follows_checkpoint(physical, message) && !matches!(message.body, Body::Insert(rows) if is_stored(rows))
     }
 
+    /// Whether a message is replayed whatever it says, since its node needs all that follow its checkpoint.
+    pub fn carries(&self, physical: &str, message: &LogMessage<'_>, properties: &Properties) -> bool {
+        let is_wanted = self.verbatim.contains(physical) && self.may_lack(physical, message.time);
+        is_wanted
+            && NamedQueue::of_announcement(properties, message.time).is_none()
+            && !Broadcast::of_message(properties).is_some_and(|change| self.lacks(physical, message.time, change))
+    }
+
     /// Whether a message is a delete from before its checkpoint that the streaming service reads again at a load. The
     /// binlogs have it, but a loaded segment may ignore it there.
     pub fn repeats(&self, physical: &str, message: &LogMessage<'_>) -> bool {
@@ -177,8 +189,11 @@ impl Replay {
         }
 
         let shard = change.collection.and_then(|id| self.shards.get(physical)?.get(&id));
+        let is_recent = time.unix_ms() + CLOCK_LEAD_MS >= self.clock_ms;
         match change.kind {
             BroadcastKind::Upkeep => false,
+            // Milvus completes a task that the keys have.
+            _ if self.verbatim.contains(physical) => is_finished.is_none() && is_recent,
             // Milvus flushes a shard up to a truncate before it drops the segments.
             BroadcastKind::Truncate => shard.is_some_and(|shard| time > shard.checkpoint),
             BroadcastKind::DropCollection => shard.is_some(),
@@ -190,7 +205,7 @@ impl Replay {
             {
                 !is_decided(self.import_states[&job])
             }
-            _ => is_finished.is_some() || time.unix_ms() + CLOCK_LEAD_MS >= self.clock_ms,
+            _ => is_finished.is_some() || is_recent,
         }
     }
 
@@ -348,7 +363,7 @@ impl Replay {
         let root = self.folders.find_root(objects);
         let mut segments = Vec::new();
         for (path, (channel, rows, newest)) in &self.written {
-            if self.stored_until.contains_key(path) {
+            if self.stored_until.contains_key(path) || self.verbatim.contains(physical_of(channel)) {
                 continue;
             }
 
@@ -397,7 +412,7 @@ impl Replay {
     }
 
     fn repeated_period(&self, shard: &Shard) -> Option<Range<HybridTs>> {
-        if !self.is_streaming {
+        if !self.is_streaming || self.verbatim.contains(&shard.physical) {
             return None;
         }
         let oldest = self.delete_order.oldest_flushed(&shard.channel)?;
@@ -496,6 +511,11 @@ impl Replay {
             }
             Key::Clock(name) if name == "gid/timestamp" => {
                 self.clock_ms = LogPositions::read_clock_ms(value).unwrap_or(0);
+            }
+            Key::Wal(physical, WalKey::Checkpoint) => {
+                self.is_streaming = true;
+                let has_own_state = proto::WalCheckpoint::decode(value).is_ok_and(|stored| stored.has_own_state());
+                self.verbatim.extend(has_own_state.then(|| physical.clone()));
             }
             Key::Pchannel(_) | Key::Wal(..) => self.is_streaming = true,
             Key::Release => {

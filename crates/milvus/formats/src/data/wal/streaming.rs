@@ -73,7 +73,9 @@ pub(super) fn decode<'m>(properties: &Properties, payload: &'m [u8]) -> Option<L
         // Each chunk has the properties of its whole message, but only a part of its payload.
         _ if is_chunk(properties) => Body::Unknown,
         TICK => Body::Tick,
-        INSERT => Body::Insert(read_insert(header.as_ref()?)?),
+        // After 3.0, the header is in the payload.
+        INSERT | DELETE | NEW_SEGMENT if header.is_none() => Body::Unknown,
+        INSERT => read_insert(header.as_ref()?).map_or(Body::Unknown, Body::Insert),
         DELETE => Body::Delete(read_delete(header.as_ref()?, payload)),
         NEW_SEGMENT => Body::NewSegment(read_new_segment(header.as_ref()?)),
         BEGIN => Body::Begin,
@@ -127,12 +129,16 @@ pub fn confirm_from(properties: &mut Properties, kind: QueueKind, id: &[u8]) {
         return;
     }
 
-    let text = match kind {
+    properties.remove(CONFIRMS_ITSELF);
+    properties.insert(CONFIRMED_ID.to_owned(), print_id(kind, id));
+}
+
+/// The streaming service's text of an ID.
+pub(super) fn print_id(kind: QueueKind, id: &[u8]) -> String {
+    match kind {
         QueueKind::RocksMq | QueueKind::Kafka => base_36(id.try_into().map_or(0, u64::from_le_bytes)),
         QueueKind::Pulsar | QueueKind::Woodpecker => STANDARD.encode(id),
-    };
-    properties.remove(CONFIRMS_ITSELF);
-    properties.insert(CONFIRMED_ID.to_owned(), text);
+    }
 }
 
 /// Converts the streaming service's text of an ID.

@@ -157,10 +157,11 @@ impl Transform {
             segment.is_live() && (unfinished || of_queue) && is_understood && !options.replayed.contains(path)
         });
         let ends: BTreeSet<SegmentPath> = ends.map(|(path, _)| path).collect();
+        let loses_nodes = options.queue != Queue::Kept && catalog.node_checkpoints.is_empty();
         let orphans = catalog
             .segments
             .iter()
-            .filter(|(path, segment)| options.queue != Queue::Kept && segment.state.is_open() && !ends.contains(path));
+            .filter(|(path, segment)| loses_nodes && segment.state.is_open() && !ends.contains(path));
         let orphans = orphans.map(|(path, _)| path).collect();
 
         let open = catalog.compactions.iter().filter(|(_, task)| is_compaction_without_result(task.state));
@@ -281,6 +282,8 @@ impl Transform {
             Key::CompactionTask(_, _, plan) if self.compactions.contains(plan) => Some(ChangeReason::Compaction),
             Key::Woodpecker(rest) if queue::is_woodpecker_lease(rest) => Some(ChangeReason::Session),
             Key::Replication(_) => Some(ChangeReason::Replication),
+            Key::Wal(physical, _) if self.report.node_checkpoints.contains_key(physical) => None,
+            Key::BroadcastTask(_) if !self.report.node_checkpoints.is_empty() => None,
             _ if self.options.queue != Queue::Kept => queue::why_dropped(key, value),
             _ => None,
         })
@@ -297,10 +300,6 @@ impl Transform {
             self.report.count(ChangeReason::LogCounter);
             return Ok(Some(raised));
         }
-        if matches!(key, Key::Wal(_, WalKey::Checkpoint)) {
-            let new = remove_fields(value, &REPLICATION_OF_CHECKPOINT).map_err(wrong)?;
-            return Ok(new.inspect(|_| self.report.count(ChangeReason::Replication)));
-        }
 
         let ended = if let Key::Segment(path) = key { self.why_ended(path) } else { None };
         let mut new: Option<Vec<u8>> = None;
@@ -312,6 +311,9 @@ impl Transform {
             Ok(())
         };
 
+        if matches!(key, Key::Wal(_, WalKey::Checkpoint)) {
+            edit(ChangeReason::Replication, &|current| remove_fields(current, &REPLICATION_OF_CHECKPOINT))?;
+        }
         edit(ChangeReason::SnapshotPins, &|current| self.snapshot_jobs.release_pins(key, current))?;
         if matches!(key, Key::Segment(path) if self.orphans.contains(path)) {
             edit(ChangeReason::SegmentFlush, &|current| remove_fields(current, &[CREATED_BY_STREAMING]))?;
@@ -370,13 +372,18 @@ const PATH_OF_FILE: [&[u32]; 1] = [&[2]];
 const PATH_OF_SNAPSHOT: [&[u32]; 1] = [&[7]];
 /// Field path of the JSON that contains the folder of a segment with storage version 3.
 const MANIFEST_OF_SEGMENT: [u32; 1] = [32];
+const MANIFEST_OF_ASSIGNMENT: [u32; 2] = [9, 1];
 
 fn move_paths(key: &Key, value: &[u8], from: &ObjectRoot, to: &ObjectRoot) -> Result<Option<Vec<u8>>, Error> {
+    let mut manifest = |json: &[u8]| moved_manifest(std::str::from_utf8(json).ok()?, from, to).map(String::into_bytes);
     let paths: &[&[u32]] = match key {
         Key::Segment(_) => &PATHS_IN_SEGMENT,
         Key::Logs(..) => &PATHS_IN_LOGS,
         Key::FileResource(rest) if rest.starts_with(FILE_RESOURCE) => &PATH_OF_FILE,
         Key::Snapshot(..) => &PATH_OF_SNAPSHOT,
+        Key::Wal(_, WalKey::Other(rest)) if rest.starts_with("segment-assign/") => {
+            return edit_bytes(value, &MANIFEST_OF_ASSIGNMENT, &mut manifest);
+        }
         _ => return Ok(None),
     };
     let mut moved_path = |path: &[u8]| {
@@ -392,8 +399,6 @@ fn move_paths(key: &Key, value: &[u8], from: &ObjectRoot, to: &ObjectRoot) -> Re
             if is_full { moved_path(file) } else { None }
         };
         new = edit_all(new.as_deref().unwrap_or(value), &STATS_FILES_OF_SEGMENT, &mut moved_file)?.or(new);
-        let mut manifest =
-            |json: &[u8]| moved_manifest(std::str::from_utf8(json).ok()?, from, to).map(String::into_bytes);
         new = edit_bytes(new.as_deref().unwrap_or(value), &MANIFEST_OF_SEGMENT, &mut manifest)?.or(new);
     }
     Ok(new)

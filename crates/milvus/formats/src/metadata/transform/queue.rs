@@ -8,11 +8,12 @@ use super::{ChangeReason, normalize_setting};
 use crate::Error;
 use crate::ids::HybridTs;
 use crate::metadata::broadcast::is_finished_task;
-use crate::metadata::key::{Key, LogKind};
+use crate::metadata::key::{Key, LogKind, WalKey};
 use crate::metadata::queue::QueueKind;
 use crate::metadata::segment::Segment;
 use crate::metadata::value::SegmentLevel;
 use crate::metadata::wire::{edit_all, edit_bytes, fields, has_field, read_number, set_number};
+use crate::wal::node_state::move_to_start;
 
 /// Field paths of positions.
 const POSITIONS_OF_SEGMENT: [&[u32]; 2] = [&[9], &[10]];
@@ -52,6 +53,7 @@ pub(super) fn reset(key: &Key, value: &[u8], kind: QueueKind) -> Result<Option<V
     match key {
         _ if is_queue_type(key) => Ok((value != kind.setting().as_bytes()).then(|| kind.setting().into())),
         Key::ChannelCheckpoint(_) => fields(value).try_for_each(|field| field.map(drop)).map(|()| of_position(value)),
+        Key::Wal(_, WalKey::Checkpoint) => move_to_start(value, kind).map(Some),
         Key::ChannelWatch(..) => edit_bytes(value, &POSITION_OF_WATCH, &mut of_position),
         Key::Collection(..) => edit_bytes(value, &STARTS_OF_COLLECTION, &mut of_start),
         Key::History(of, _) if matches!(**of, Key::Collection(..)) => {

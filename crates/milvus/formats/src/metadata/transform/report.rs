@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::imports::RestoredImports;
 use super::{Options, Queue};
-use crate::ids::{CollectionId, TaskId};
+use crate::ids::{CollectionId, HybridTs, TaskId};
 use crate::limits::FINDINGS_NAMED_MAX;
 use crate::metadata::catalog::{Catalog, CollectionState};
 use crate::metadata::imports::{Import, ImportStage};
@@ -99,6 +99,9 @@ pub struct TransformReport {
     pub counts: BTreeMap<ChangeReason, u64>,
     /// Whether the queue is kept. It must then match the restored point in time.
     pub queue_kept: bool,
+    /// If the queue is not kept: see [`Catalog::node_checkpoints`]. The summaries of these channels must end with the restore.
+    #[serde(skip)]
+    pub node_checkpoints: BTreeMap<String, HybridTs>,
     /// Data lost with the queue.
     pub lost: Vec<LostWindow>,
     /// Interrupted imports; their data is not restored.
@@ -189,6 +192,10 @@ impl TransformReport {
             to_root: options.to_root.clone(),
             counts: BTreeMap::new(),
             queue_kept: options.queue == Queue::Kept,
+            node_checkpoints: match options.queue {
+                Queue::Kept => BTreeMap::new(),
+                Queue::Lost(_) => catalog.node_checkpoints.clone(),
+            },
             lost,
             imports: imports.select(|stage| *stage == ImportStage::Running),
             uncommitted_imports: imports.select(|stage| *stage == ImportStage::Uncommitted),
