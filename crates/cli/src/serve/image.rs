@@ -11,6 +11,9 @@ use super::values;
 /// Set by the image. Unlike `ETCD_DATA_DIR`, it does not conflict with `--data-dir`.
 const DEFAULT_DIR_VARIABLE: &str = "EYRIE_DEFAULT_DATA_DIR";
 
+/// Set by the value `disasterRecovery` of Bitnami's chart.
+const DISASTER_RECOVERY: &str = "ETCD_DISASTER_RECOVERY";
+
 /// The volume of Bitnami's image, and its default data directory. Eyrie's image has neither, unless they are mounted.
 const BITNAMI_VOLUME: &str = "/bitnami/etcd";
 const BITNAMI_DATA_DIR: &str = "/bitnami/etcd/data";
@@ -42,6 +45,15 @@ pub(super) fn apply(given: &mut FlagValues, variables: &[(String, String)]) -> R
     Ok(())
 }
 
+/// Whether the user expects the snapshots that a script of Bitnami's image takes.
+pub(super) fn asks_for_snapshots(variables: &[(String, String)]) -> bool {
+    variables.iter().any(|(name, value)| name == DISASTER_RECOVERY && is_yes(value))
+}
+
+fn is_yes(value: &str) -> bool {
+    value.eq_ignore_ascii_case("yes") || values::boolean(value) == Some(true)
+}
+
 /// Of the defaults of the three images: the first with data, else one that is mounted, else this image's.
 fn choose_data_dir(default_dir: &str, name: &str, wal_dir: Option<&Path>) -> String {
     let etcds = format!("{name}.etcd");
@@ -59,11 +71,9 @@ fn has_data(dir: &str, wal_dir: Option<&Path>) -> bool {
 
 fn refuse_start_script<'a>(dir: &str, variable: impl Fn(&str) -> Option<&'a str>) -> Result<(), Stop> {
     let refuse = |what: &str, next: &str| Err(Stop::verify(format!("{what}. No store was created in {dir}. {next}")));
-    let is_on = |name: &&str| {
-        variable(name).is_some_and(|value| value.eq_ignore_ascii_case("yes") || values::boolean(value) == Some(true))
-    };
+    let is_on = |name: &&str| variable(name).is_some_and(is_yes);
 
-    if let Some(name) = ["ETCD_START_FROM_SNAPSHOT", "ETCD_DISASTER_RECOVERY"].into_iter().find(is_on) {
+    if let Some(name) = ["ETCD_START_FROM_SNAPSHOT", DISASTER_RECOVERY].into_iter().find(is_on) {
         return refuse(
             &format!("{name} requests the restore of a snapshot at startup, which this image does not support"),
             "Restore the snapshot with `eyrie utl snapshot restore`, or turn that setting off to begin without data",

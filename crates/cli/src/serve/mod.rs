@@ -34,7 +34,8 @@ pub(crate) fn run(program: &str, args: Vec<OsString>) -> Exit {
     log::init(&settings::log_config(&given)).map_err(Stop::verify).map_err(end)?;
     let is_default_dir = given.get("data-dir").is_none_or(str::is_empty);
     image::apply(&mut given, &variables).map_err(end)?;
-    let config = settings::config(&given).map_err(end)?;
+    let mut config = settings::config(&given).map_err(end)?;
+    config.ignores_disaster_recovery = image::asks_for_snapshots(&variables);
 
     for note in &given.notes {
         log_note(note);

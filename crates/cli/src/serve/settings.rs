@@ -103,6 +103,7 @@ pub(crate) fn config(given: &FlagValues) -> Result<Config, Stop> {
         digest_time: time(given, "corrupt-check-time", defaults.digest_time),
         self_repair: switch(given, "self-repair", true),
         auto_membership: switch(given, "auto-membership", false),
+        ignores_disaster_recovery: false,
         adopt_data: switch(given, "adopt-data", false),
         etcd_release: given.get("etcd-version").map_or(Ok(defaults.etcd_release), str::parse).map_err(Stop::Verify)?,
         client_tls: tls::clients(given),

@@ -199,6 +199,8 @@ pub struct Config {
     pub self_repair: bool,
     /// Found, join and remove members automatically, as `initial_cluster` says. Needs [`crate::Server::prepare`].
     pub auto_membership: bool,
+    /// The environment asks for Bitnami's snapshots, which nothing takes. A metric tells `doctor`.
+    pub ignores_disaster_recovery: bool,
     /// Adopt the data of an etcd in the data directory. Needs [`crate::Server::prepare`].
     pub adopt_data: bool,
     /// The etcd release that is reported to clients and peers.
@@ -298,6 +300,7 @@ impl Default for Config {
             digest_time: Duration::from_secs(600),
             self_repair: true,
             auto_membership: false,
+            ignores_disaster_recovery: false,
             adopt_data: false,
             etcd_release: EtcdRelease::DEFAULT,
             client_tls: TlsConfig::default(),

@@ -124,6 +124,7 @@ impl pb::maintenance_server::Maintenance for MaintenanceService {
     }
 
     async fn hash(&self, _: Request<pb::HashRequest>) -> Result<Response<pb::HashResponse>, Status> {
+        let _timer = self.store.metrics().mvcc.hash.start_timer();
         let (revision, view) = self.store.read(|state| (state.revision(), state.tables().records()));
         let hash = run_background("hash", move || hash_all(&view)).await?;
         let hash = hash.map_err(ServeError::from)?;
@@ -131,6 +132,7 @@ impl pb::maintenance_server::Maintenance for MaintenanceService {
     }
 
     async fn hash_kv(&self, request: Request<pb::HashKvRequest>) -> Result<Response<pb::HashKvResponse>, Status> {
+        let _timer = self.store.metrics().mvcc.hash_rev.start_timer();
         let wanted = request.into_inner().revision;
         let wanted = (wanted > 0).then_some(Revision(wanted));
         let remembered = match wanted {

@@ -24,6 +24,7 @@ where
     let metrics = store.metrics().clone();
     metrics.server.set_id(store.identity().member.0);
     metrics.server.set_version(store.release().version());
+    metrics.server.ignores_disaster_recovery.set(config.ignores_disaster_recovery.into());
     for (name, stage, enabled) in features(config) {
         metrics.server.set_feature(name, stage, enabled);
     }
@@ -164,6 +165,8 @@ fn update_gauges(store: &Store, metrics: &Metrics) {
     metrics.mvcc.keys.set(gauge(keys as u64));
     metrics.mvcc.current_revision.set(revision);
     metrics.mvcc.compact_revision.set(compacted);
+    metrics.lease.auth_revision.set(gauge(store.read(|state| state.auth().revision().0)));
+    crate::telemetry::metrics::catch_up(&metrics.mvcc.debugging_ranges, metrics.mvcc.ranges.get());
     if let Some(version) = version.and_then(|version| version.parse::<StorageVersion>().ok()) {
         metrics.server.set_cluster_version(&version.to_string());
     }

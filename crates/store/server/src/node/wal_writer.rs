@@ -322,6 +322,8 @@ impl Executor {
         match command {
             WalCommand::Write { entries, hard_state, .. } => {
                 let _timer = self.shared.metrics.disk.wal_write.start_timer();
+                let bytes: usize = entries.iter().map(|entry| entry.data.len()).sum();
+                self.shared.metrics.disk.wal_write_bytes.add(bytes as i64);
                 self.wal.append(entries, hard_state.as_ref())
             }
             WalCommand::Restart { start, hard_state, .. } => self.wal.restart_after(start, *hard_state),

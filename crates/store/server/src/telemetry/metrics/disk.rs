@@ -1,4 +1,4 @@
-//! The metrics `etcd_disk_*` and `etcd_snap_*`.
+//! The metrics `etcd_disk_*`.
 
 use prometheus::{Histogram, IntGauge};
 
@@ -8,66 +8,42 @@ metric_group! {
     /// `etcd_disk_*`.
     pub struct Disk {
         /// Duration of each WAL sync in seconds.
-        pub wal_fsync: Histogram = histogram(
+        pub(crate) wal_fsync: Histogram = histogram(
             "etcd_disk_wal_fsync_duration_seconds",
             "The latency distributions of fsync called by WAL.",
             bounds(0.001, 14),
         );
         /// Duration of each write to the WAL in seconds, without its sync.
-        pub wal_write: Histogram = histogram(
+        pub(crate) wal_write: Histogram = histogram(
             "etcd_disk_wal_write_duration_seconds",
             "Duration of writes to the WAL, without their sync.",
             bounds(0.001, 14),
         );
         /// Bytes written to the WAL.
-        pub wal_write_bytes: IntGauge =
+        pub(crate) wal_write_bytes: IntGauge =
             gauge("etcd_disk_wal_write_bytes_total", "Total number of bytes written in WAL.");
         /// Duration of each commit of the tables in seconds.
-        pub backend_commit: Histogram = histogram(
+        pub(crate) backend_commit: Histogram = histogram(
             "etcd_disk_backend_commit_duration_seconds",
             "The latency distributions of commit called by backend.",
             bounds(0.001, 14),
         );
         /// Duration of each defragmentation in seconds.
-        pub backend_defrag: Histogram = histogram(
+        pub(crate) backend_defrag: Histogram = histogram(
             "etcd_disk_backend_defrag_duration_seconds",
             "The latency distribution of backend defragmentation.",
             bounds(0.1, 13),
         );
         /// Duration of each snapshot sent, in seconds.
-        pub backend_snapshot: Histogram = histogram(
+        pub(crate) backend_snapshot: Histogram = histogram(
             "etcd_disk_backend_snapshot_duration_seconds",
             "The latency distribution of backend snapshots.",
             bounds(0.01, 17),
         );
         /// 1 while a defragmentation runs.
-        pub defrag_inflight: IntGauge = gauge(
+        pub(crate) defrag_inflight: IntGauge = gauge(
             "etcd_disk_defrag_inflight",
             "Whether or not defrag is active on the member. 1 means active, 0 means not.",
-        );
-    }
-}
-
-metric_group! {
-    /// `etcd_snap_*`: snapshots sent between members.
-    pub struct Snap {
-        /// Duration of each sync of a received snapshot in seconds.
-        pub db_fsync: Histogram = histogram(
-            "etcd_snap_db_fsync_duration_seconds",
-            "The latency distributions of fsyncing .snap.db file",
-            bounds(0.001, 14),
-        );
-        /// Duration of receiving each snapshot in seconds.
-        pub db_save_total: Histogram = histogram(
-            "etcd_snap_db_save_total_duration_seconds",
-            "The total latency distributions of v3 snapshot save",
-            bounds(0.1, 10),
-        );
-        /// Duration of each sync of a Raft snapshot in seconds.
-        pub fsync: Histogram = histogram(
-            "etcd_snap_fsync_duration_seconds",
-            "The latency distributions of fsync called by snap.",
-            bounds(0.001, 14),
         );
     }
 }

@@ -25,7 +25,7 @@ mod watch;
 use parking_lot::Mutex;
 use prometheus::{IntCounter, Registry, TextEncoder};
 
-pub use self::disk::{Disk, Snap};
+pub use self::disk::Disk;
 pub(crate) use self::grpc::RunningCall;
 pub use self::grpc::{GrpcCounted, GrpcStats};
 pub use self::lease::Lease;
@@ -52,8 +52,6 @@ pub struct Metrics {
     pub mvcc: Mvcc,
     /// `etcd_debugging_lease_*`.
     pub lease: Lease,
-    /// `etcd_snap_*`.
-    pub snap: Snap,
     /// `etcd_network_*` between members.
     pub network: Network,
     /// `grpc_server_*`, `etcd_network_client_grpc_*`.
@@ -77,7 +75,6 @@ impl Metrics {
             disk: Disk::register(&registry),
             mvcc: Mvcc::register(&registry),
             lease: Lease::register(&registry),
-            snap: Snap::register(&registry),
             network: Network::new(&registry),
             grpc: std::sync::Arc::new(GrpcStats::new(&registry, extensive)),
             hooks: Mutex::default(),

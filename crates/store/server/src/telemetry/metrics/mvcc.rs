@@ -11,88 +11,82 @@ metric_group! {
     /// `etcd_mvcc_*`, `etcd_debugging_mvcc_*`.
     pub struct Mvcc {
         /// Size of the tables on disk in bytes.
-        pub db_total_size: IntGauge = gauge("etcd_mvcc_db_total_size_in_bytes", PHYSICAL);
+        pub(crate) db_total_size: IntGauge = gauge("etcd_mvcc_db_total_size_in_bytes", PHYSICAL);
         /// The same with its old name.
-        pub debugging_db_total_size: IntGauge = gauge("etcd_debugging_mvcc_db_total_size_in_bytes", PHYSICAL);
+        pub(crate) debugging_db_total_size: IntGauge = gauge("etcd_debugging_mvcc_db_total_size_in_bytes", PHYSICAL);
         /// Bytes in use by the tables.
-        pub db_in_use_size: IntGauge = gauge(
+        pub(crate) db_in_use_size: IntGauge = gauge(
             "etcd_mvcc_db_total_size_in_use_in_bytes",
             "Total size of the underlying database logically in use in bytes.",
         );
-        /// Open read transactions.
-        pub db_open_read_transactions: IntGauge =
-            gauge("etcd_mvcc_db_open_read_transactions", "The number of currently open read transactions");
         /// Puts.
-        pub puts: IntCounter = counter("etcd_mvcc_put_total", "Total number of puts seen by this member.");
+        pub(crate) puts: IntCounter = counter("etcd_mvcc_put_total", "Total number of puts seen by this member.");
         /// Deletes.
-        pub deletes: IntCounter = counter("etcd_mvcc_delete_total", "Total number of deletes seen by this member.");
+        pub(crate) deletes: IntCounter = counter("etcd_mvcc_delete_total", "Total number of deletes seen by this member.");
         /// Ranges.
-        pub ranges: IntCounter = counter("etcd_mvcc_range_total", RANGES);
+        pub(crate) ranges: IntCounter = counter("etcd_mvcc_range_total", RANGES);
         /// The same with its old name.
-        pub debugging_ranges: IntCounter = counter("etcd_debugging_mvcc_range_total", RANGES);
+        pub(crate) debugging_ranges: IntCounter = counter("etcd_debugging_mvcc_range_total", RANGES);
         /// Transactions.
-        pub txns: IntCounter = counter("etcd_mvcc_txn_total", "Total number of txns seen by this member.");
+        pub(crate) txns: IntCounter = counter("etcd_mvcc_txn_total", "Total number of txns seen by this member.");
         /// Duration of each complete hash in seconds.
-        pub hash: Histogram = histogram(
+        pub(crate) hash: Histogram = histogram(
             "etcd_mvcc_hash_duration_seconds",
             "The latency distribution of storage hash operation.",
             bounds(0.01, 15),
         );
         /// Duration of each hash at a revision in seconds.
-        pub hash_rev: Histogram = histogram(
+        pub(crate) hash_rev: Histogram = histogram(
             "etcd_mvcc_hash_rev_duration_seconds",
             "The latency distribution of storage hash by revision operation.",
             bounds(0.01, 15),
         );
         /// Number of keys.
-        pub keys: IntGauge = gauge("etcd_debugging_mvcc_keys_total", "Total number of keys.");
+        pub(crate) keys: IntGauge = gauge("etcd_debugging_mvcc_keys_total", "Total number of keys.");
         /// The current revision.
-        pub current_revision: IntGauge =
+        pub(crate) current_revision: IntGauge =
             gauge("etcd_debugging_mvcc_current_revision", "The current revision of store.");
         /// The revision of the last compaction.
-        pub compact_revision: IntGauge =
+        pub(crate) compact_revision: IntGauge =
             gauge("etcd_debugging_mvcc_compact_revision", "The revision of the last compaction in store.");
         /// Records removed by compaction.
-        pub compaction_keys: IntCounter =
+        pub(crate) compaction_keys: IntCounter =
             counter("etcd_debugging_mvcc_db_compaction_keys_total", "Total number of db keys compacted.");
         /// Unix time of the last compaction, in seconds.
-        pub compaction_last: IntGauge = gauge(
+        pub(crate) compaction_last: IntGauge = gauge(
             "etcd_debugging_mvcc_db_compaction_last",
             "The unix time of the last db compaction. Resets to 0 on start.",
         );
         /// Duration of each compaction step in milliseconds.
-        pub compaction_pause: Histogram = histogram(
+        pub(crate) compaction_pause: Histogram = histogram(
             "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds",
             "Bucketed histogram of db compaction pause duration.",
             bounds(1.0, 13),
         );
         /// Duration of each compaction in milliseconds.
-        pub compaction_total: Histogram = histogram(
+        pub(crate) compaction_total: Histogram = histogram(
             "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds",
             "Bucketed histogram of db compaction total duration.",
             bounds(100.0, 14),
         );
         /// How long a compaction step locked the key index, in milliseconds.
-        pub index_compaction_pause: Histogram = histogram(
+        pub(crate) index_compaction_pause: Histogram = histogram(
             "etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds",
             "Bucketed histogram of index compaction pause duration.",
             bounds(0.5, 14),
         );
         /// Events sent to watchers.
-        pub events: IntCounter =
+        pub(crate) events: IntCounter =
             counter("etcd_debugging_mvcc_events_total", "Total number of events sent by this member.");
         /// Events waiting to be sent.
-        pub pending_events: IntGauge =
+        pub(crate) pending_events: IntGauge =
             gauge("etcd_debugging_mvcc_pending_events_total", "Total number of pending events to be sent.");
         /// Watchers that are not synced.
-        pub slow_watchers: IntGauge =
+        pub(crate) slow_watchers: IntGauge =
             gauge("etcd_debugging_mvcc_slow_watcher_total", "Total number of unsynced slow watchers.");
-        /// Total size of all puts in bytes.
-        pub put_bytes: IntGauge =
-            gauge("etcd_debugging_mvcc_total_put_size_in_bytes", "The total size of put kv pairs seen by this member.");
         /// Open watch streams.
-        pub watch_streams: IntGauge = gauge("etcd_debugging_mvcc_watch_stream_total", "Total number of watch streams.");
+        pub(crate) watch_streams: IntGauge = gauge("etcd_debugging_mvcc_watch_stream_total", "Total number of watch streams.");
         /// Active watchers.
-        pub watchers: IntGauge = gauge("etcd_debugging_mvcc_watcher_total", "Total number of watchers.");
+        pub(crate) watchers: IntGauge = gauge("etcd_debugging_mvcc_watcher_total", "Total number of watchers.");
     }
 }

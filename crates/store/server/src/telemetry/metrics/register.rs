@@ -9,7 +9,7 @@ use prometheus::{
 pub(super) const CONSTANT: &str = "names and bounds are constants that the tests build";
 
 /// Declares a struct of metrics, and its function `register`. Each field names the function of this module that creates
-/// it, with the arguments after the registry.
+/// it, with the arguments after the registry. No field is public, so the compiler reports a metric that nothing measures.
 macro_rules! metric_group {
     (
         $(#[$doc:meta])*

@@ -1,96 +1,87 @@
 //! The metrics `etcd_server_*` and `etcd_cluster_version`.
 
 use eyrie_text::build;
-use prometheus::{HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Registry};
+use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Registry};
 
-use crate::telemetry::metrics::register::{bounds, counter, counters, gauge, gauges, histograms, metric_group};
+use crate::telemetry::metrics::register::{counter, counters, gauge, gauges, metric_group};
 
 metric_group! {
     /// `etcd_server_*`, `etcd_cluster_version`.
     pub struct Server {
         /// 1 while a leader is known.
-        pub has_leader: IntGauge =
+        pub(crate) has_leader: IntGauge =
             gauge("etcd_server_has_leader", "Whether or not a leader exists. 1 is existence, 0 is not.");
         /// 1 while this member leads.
-        pub is_leader: IntGauge =
+        pub(crate) is_leader: IntGauge =
             gauge("etcd_server_is_leader", "Whether or not this member is a leader. 1 if is, 0 otherwise.");
         /// 1 while this member is a learner.
-        pub is_learner: IntGauge =
+        pub(crate) is_learner: IntGauge =
             gauge("etcd_server_is_learner", "Whether or not this member is a learner. 1 if is, 0 otherwise.");
         /// Leader changes seen.
-        pub leader_changes: IntCounter =
+        pub(crate) leader_changes: IntCounter =
             counter("etcd_server_leader_changes_seen_total", "The number of leader changes seen.");
         /// Index of the last committed entry.
-        pub proposals_committed: IntGauge =
+        pub(crate) proposals_committed: IntGauge =
             gauge("etcd_server_proposals_committed_total", "The total number of consensus proposals committed.");
         /// Index of the last applied entry.
-        pub proposals_applied: IntGauge =
+        pub(crate) proposals_applied: IntGauge =
             gauge("etcd_server_proposals_applied_total", "The total number of consensus proposals applied.");
         /// Proposals that wait for their response.
-        pub proposals_pending: IntGauge =
+        pub(crate) proposals_pending: IntGauge =
             gauge("etcd_server_proposals_pending", "The current number of pending proposals to commit.");
         /// Proposals that were rejected or lost.
-        pub proposals_failed: IntCounter =
+        pub(crate) proposals_failed: IntCounter =
             counter("etcd_server_proposals_failed_total", "The total number of failed proposals seen.");
         /// Commands that took longer than `--experimental-warning-apply-duration`.
-        pub slow_apply: IntCounter = counter(
+        pub(crate) slow_apply: IntCounter = counter(
             "etcd_server_slow_apply_total",
             "The total number of slow apply requests (likely overloaded from slow disk).",
         );
         /// 1 while this member refuses all writes.
-        pub refuses_writes: IntGauge = gauge(
+        pub(crate) refuses_writes: IntGauge = gauge(
             "eyrie_refuses_writes",
             "1 while this member refuses writes: because of an alarm, a full disk, or another store at its address.",
         );
+        /// 1 if the member's environment asks for snapshots that nothing takes.
+        pub(crate) ignores_disaster_recovery: IntGauge = gauge(
+            "eyrie_ignores_disaster_recovery",
+            "1 if Bitnami's disasterRecovery is set, which takes no snapshots with this image.",
+        );
         /// Members with corrupt data that were replaced.
-        pub members_replaced: IntCounter =
+        pub(crate) members_replaced: IntCounter =
             counter("eyrie_members_replaced_total", "Members with corrupt data that this leader has replaced.");
         /// Comparisons of the members' digests that found no difference.
-        pub digests_compared: IntCounter = counter(
+        pub(crate) digests_compared: IntCounter = counter(
             "eyrie_digests_compared_total",
             "Corruption checks by this leader in which all members had the same digest.",
         );
         /// Slow read index requests.
-        pub slow_read_indexes: IntCounter = counter(
+        pub(crate) slow_read_indexes: IntCounter = counter(
             "etcd_server_slow_read_indexes_total",
             "The total number of pending read indexes not in sync with leader's or timed out read index requests.",
         );
-        /// Failed read index requests.
-        pub read_indexes_failed: IntCounter =
-            counter("etcd_server_read_indexes_failed_total", "The total number of failed read indexes seen.");
-        /// Heartbeats sent late.
-        pub heartbeat_send_failures: IntCounter = counter(
-            "etcd_server_heartbeat_send_failures_total",
-            "The total number of leader heartbeat send failures (likely overloaded from slow disk).",
-        );
         /// The quota; 0 when there is none.
-        pub quota_backend_bytes: IntGauge =
+        pub(crate) quota_backend_bytes: IntGauge =
             gauge("etcd_server_quota_backend_bytes", "Current backend storage quota size in bytes.");
         /// Successful responses of `/health`.
-        pub health_success: IntCounter =
+        pub(crate) health_success: IntCounter =
             counter("etcd_server_health_success", "The total number of successful health checks");
         /// Failed responses of `/health`.
-        pub health_failures: IntCounter =
+        pub(crate) health_failures: IntCounter =
             counter("etcd_server_health_failures", "The total number of failed health checks");
         /// 1 while a snapshot from the leader is being received.
-        pub snapshot_apply_in_progress: IntGauge = gauge(
+        pub(crate) snapshot_apply_in_progress: IntGauge = gauge(
             "etcd_server_snapshot_apply_in_progress_total",
             "1 if the server is applying the incoming snapshot. 0 if none.",
         );
         /// Learners promoted.
-        pub learner_promote_successes: IntCounter = counter(
+        pub(crate) learner_promote_successes: IntCounter = counter(
             "etcd_server_learner_promote_successes",
             "The total number of successful learner promotions while this member is leader.",
         );
         /// Expired leases.
-        pub lease_expired: IntCounter =
+        pub(crate) lease_expired: IntCounter =
             counter("etcd_debugging_server_lease_expired_total", "The total number of expired leases.");
-        pub(super) apply: HistogramVec = histograms(
-            "etcd_server_apply_duration_seconds",
-            "The latency distributions of v2 apply called by backend.",
-            bounds(0.0001, 20),
-            &["version", "op", "success"],
-        );
         healthcheck: IntGaugeVec =
             gauges("etcd_server_healthcheck", "The result of each kind of healthcheck.", &["type", "name"]);
         healthchecks: IntCounterVec = counters(
@@ -127,28 +118,9 @@ metric_group! {
     }
 }
 
-/// The `op` labels of `etcd_server_apply_duration_seconds`.
-const APPLY_OPS: [&str; 10] = [
-    "Put",
-    "DeleteRange",
-    "Txn",
-    "Compaction",
-    "LeaseGrant",
-    "LeaseRevoke",
-    "LeaseCheckpoint",
-    "Alarm",
-    "Auth",
-    "Unknown",
-];
-
 impl Server {
     pub(super) fn new(registry: &Registry) -> Self {
         let server = Self::register(registry);
-        for op in APPLY_OPS {
-            for success in ["false", "true"] {
-                server.apply.with_label_values(&["v3", op, success]);
-            }
-        }
         for (kind, name) in [
             ("livez", "serializable_read"),
             ("readyz", "data_corruption"),

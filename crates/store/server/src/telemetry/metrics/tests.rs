@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::telemetry::metrics::*;
 
 /// Metrics of etcd that Eyrie does not have, and why.
-const NOT_HERE: [(&str, &str); 10] = [
+const NOT_HERE: [(&str, &str); 16] = [
     ("go_", "no Go runtime"),
     ("promhttp_", "the Go scrape handler"),
     ("etcd_server_go_version", "no Go runtime"),
@@ -14,6 +14,12 @@ const NOT_HERE: [(&str, &str); 10] = [
     ("etcd_debugging_store_", "the v2 store does not exist here"),
     ("etcd_debugging_disk_backend_commit_", "phases of a bbolt commit"),
     ("etcd_debugging_snap_save_", "raft snapshots of the v2 store"),
+    ("etcd_snap_", "not measured"),
+    ("etcd_server_heartbeat_send_failures_total", "not measured"),
+    ("etcd_server_read_indexes_failed_total", "not measured"),
+    ("etcd_server_apply_duration_seconds", "commands are applied in batches"),
+    ("etcd_mvcc_db_open_read_transactions", "not measured"),
+    ("etcd_debugging_mvcc_total_put_size_in_bytes", "not measured"),
     ("process_virtual_memory_max_bytes", "always unlimited"),
     ("process_network_", "they count for the whole network namespace"),
     ("grpc_server_handling_seconds", "only with --metrics extensive"),
@@ -98,7 +104,6 @@ fn extensive_metrics_include_call_durations() {
 fn values_and_buckets_are_formatted_as_in_etcd() {
     let metrics = Metrics::new(false);
     metrics.disk.wal_fsync.observe(0.0015);
-    metrics.server.apply.with_label_values(&["v3", "Put", "true"]).observe(0.00015);
     metrics.on_scrape(|metrics| catch_up(&metrics.mvcc.puts, 7));
     fill(&metrics);
     let text = metrics.render().unwrap();
@@ -106,7 +111,6 @@ fn values_and_buckets_are_formatted_as_in_etcd() {
         "etcd_disk_wal_fsync_duration_seconds_bucket{le=\"0.001\"} 0",
         "etcd_disk_wal_fsync_duration_seconds_bucket{le=\"0.002\"} 1",
         "etcd_disk_wal_fsync_duration_seconds_bucket{le=\"8.192\"} 1",
-        "etcd_server_apply_duration_seconds_bucket{op=\"Put\",success=\"true\",version=\"v3\",le=\"0.0002\"} 1",
         "etcd_mvcc_put_total 7",
         "etcd_server_id{server_id=\"8e9e05c52164694d\"} 1",
         "etcd_cluster_version{cluster_version=\"3.5\"} 1",
