@@ -184,8 +184,8 @@ groups:
           description: A new full snapshot was taken. `eyrie backup list` says what is lost and why.
       - alert: EyrieBackupNoFull
         expr: |
-          time() - eyrie_backup_last_success_timestamp_seconds{task="full"} > 86400
-            and eyrie_backup_last_success_timestamp_seconds{task="full"} > 0
+          time() - (eyrie_backup_last_success_timestamp_seconds{task="full"} > 0
+            or on (instance, job) eyrie_backup_start_timestamp_seconds) > 86400
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -193,8 +193,8 @@ groups:
           description: Changes are still archived, but a restore takes longer and longer. The agent's /status says why.
       - alert: EyrieBackupNotVerified
         expr: |
-          time() - eyrie_backup_last_success_timestamp_seconds{task="verify"} > 3 * 86400
-            and eyrie_backup_last_success_timestamp_seconds{task="verify"} > 0
+          time() - (eyrie_backup_last_success_timestamp_seconds{task="verify"} > 0
+            or on (instance, job) eyrie_backup_start_timestamp_seconds) > 3 * 86400
         labels: {severity: warning}
         annotations:
           summary: The archive was not verified for three days
@@ -224,6 +224,13 @@ groups:
         annotations:
           summary: The newest point in time cannot be restored, or is not known to be restorable
           description: "`eyrie status` says why, and what to do."
+      - alert: EyrieBackupNotProtected
+        expr: eyrie_backup_healthy == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: A problem or a standing risk of the backup is open
+          description: "`eyrie status` says which, and what to do."
       - alert: EyrieBackupNoticesLost
         expr: increase(eyrie_backup_notices_failed_total[1h]) > 0
         labels: {severity: warning}

@@ -104,7 +104,7 @@ fn damage_is_reported(agent: &mut Agent, config: &Settings, notices: &Path) -> R
     // an earlier snapshot or a new one replaces it
     until("a warning", || {
         let (code, text) = agent.get("/healthz")?;
-        Ok(code == 200 && says!(text, "damaged_files", 1))
+        Ok(code == 503 && text.starts_with("warning") && says!(text, "damaged_files", 1))
     })?;
     // that it ran is no success
     let verified = |status: &Value| status["jobs"]["verify"]["result"] == "damaged";

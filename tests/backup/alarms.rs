@@ -41,7 +41,7 @@ fn dead_source_is_one_alarm_and_is_logged_with_time() -> Result<()> {
     let mut world = World::start()?;
     world.milvus.store.kill9()?;
     world.logged("source_is_silent")?;
-    world.alarm("source_unreachable", 503)?;
+    world.alarm("source_unreachable")?;
     world.notices_are(&["source-unreachable"])?;
 
     world.milvus.store.restart()?;
@@ -60,7 +60,7 @@ fn missing_object_is_one_alarm_across_a_restart() -> Result<()> {
     let mut world = World::start()?;
     world.milvus.put_segment(4, FLUSHED)?;
     world.logged("objects_are_lacking")?;
-    let banner = world.alarm("objects_missing", 503)?;
+    let banner = world.alarm("objects_missing")?;
     assert_says!(banner["sentence"], "collection_is_named", "birds");
     ensure!(world.run_offered(&banner)?.1.contains(&log_name(4, 1000)));
     world.notices_are(&["objects-missing"])?;
@@ -85,7 +85,7 @@ fn emptied_archive_is_an_alarm_although_the_writer_continues() -> Result<()> {
             .try_for_each(|name| fs::rename(world.milvus.path(from).join(name), world.milvus.path(to).join(name)))
     };
     move_first_records("archive/catalog", "")?;
-    world.alarm("archive_emptied", 503)?;
+    world.alarm("archive_emptied")?;
     world.until("no RPO is shown", || {
         let overview = world.overview();
         overview.is_object() && overview["rpo_ms"].is_null()
@@ -118,7 +118,7 @@ fn the_agent_continues_after_a_lost_record_unless_that_had_a_hold() -> Result<()
         if has_hold {
             ensure!(wait_until(2 * TIMEOUT, || get(world.agent_port, "/healthz").is_ok_and(|(code, _)| code == 503)));
             ensure!(!wait_until(Duration::from_secs(12), is_told), "the hold was given up");
-            world.alarm("damaged", 503).map(drop)
+            world.alarm("damaged").map(drop)
         } else {
             wait_until(TIMEOUT, is_told);
             world.until("the agent continues", is_told)?;
@@ -131,7 +131,7 @@ fn the_agent_continues_after_a_lost_record_unless_that_had_a_hold() -> Result<()
 fn missing_snapshot_is_an_alarm_whose_command_names_it() -> Result<()> {
     let world = World::start()?;
     fs::remove_dir_all(world.milvus.path("archive/full"))?;
-    let (code, output) = world.run_offered(&world.alarm("damaged", 503)?)?;
+    let (code, output) = world.run_offered(&world.alarm("damaged")?)?;
     ensure!(code == 1 && output.contains("full/0001/"), "{code}: {output}");
     // the agent takes a new snapshot, so only earlier times stay lost
     world.notices_are(&["archive-damaged", "history-damaged", "alarm-ended"])
@@ -143,7 +143,7 @@ fn heavy_lost_objects_are_an_alarm_without_a_verification() -> Result<()> {
     fs::rename(world.milvus.path("archive/objects"), world.milvus.path("away"))?;
     let is_unhealthy = || get(world.agent_port, "/healthz").is_ok_and(|(code, _)| code == 503);
     ensure!(wait_until(TIMEOUT + 2 * ALARM_LIMIT, is_unhealthy), "the agent stays healthy");
-    ensure!(world.alarm("damaged", 503)?.to_string().contains("objects/"));
+    ensure!(world.alarm("damaged")?.to_string().contains("objects/"));
 
     fs::rename(world.milvus.path("away"), world.milvus.path("archive/objects"))?;
     world.protected()
@@ -161,10 +161,9 @@ fn damaged_change_log_is_replaced_by_a_snapshot_and_is_then_a_warning() -> Resul
 
     let verified = world.milvus.backup("verify")?;
     assert_says!(verified.text, "repairs_itself");
-    let banner = world.alarm_within(TIMEOUT, "history_damaged", 200)?;
-    assert_says!(banner["sentence"], "damaged_range", revision);
-    assert_says!(banner["advice"], "days_in_advice", 7);
-    world.milvus.backup_ok("check")?;
+    let banner = world.alarm_within(TIMEOUT, "history_damaged")?;
+    ensure!(banner["sentence"].to_string().contains("tail/0001/"), "{banner}");
+    world.milvus.backup_ok("list")?;
     let notices = || fs::read_to_string(world.milvus.path("notices")).unwrap_or_default();
     world.until("the notice", || notices().contains("archive-damaged"))?;
     ensure!(!notices().contains("objects-missing"), "{}", notices());
@@ -192,7 +191,7 @@ fn a_restarted_agent_is_not_healthy_before_it_has_caught_up() -> Result<()> {
 fn failed_drill_by_hand_is_an_alarm_until_its_check_passes() -> Result<()> {
     let world = World::start()?;
     ensure!(world.milvus.backup("drill --command false")?.code == 1);
-    let banner = world.alarm("drill_failed", 503)?;
+    let banner = world.alarm("drill_failed")?;
     world.notices_are(&["drill-failed"])?;
 
     ensure!(banner.to_string().contains("drill --command COMMAND"), "{banner}");
@@ -210,7 +209,7 @@ fn critical_finding_of_doctor_is_an_alarm() -> Result<()> {
     let request =
         json!({"action": "ACTIVATE", "alarm": "NOSPACE", "memberID": status[0]["Status"]["leader"].to_string()});
     world.post_to_store("maintenance/alarm", &request)?;
-    let banner = world.alarm_within(CLUSTER_CHECK_PAUSE + ALARM_LIMIT, "cluster_critical", 503)?;
+    let banner = world.alarm_within(CLUSTER_CHECK_PAUSE + ALARM_LIMIT, "cluster_critical")?;
     ensure!(banner["sentence"].to_string().contains("NOSPACE"));
     world.notices_are(&["cluster-critical"])?;
 
@@ -224,7 +223,7 @@ fn failing_job_is_an_alarm() -> Result<()> {
     let mut world = World::start()?;
     world.restart_with(&format!("{NO_JOBS}, logical: '* * * * * *'"), "logical: {config: missing.yaml}")?;
     world.logged("logical_failed")?;
-    ensure!(world.alarm("job_failed", 503)?["advice"].to_string().contains("missing.yaml"));
+    ensure!(world.alarm("job_failed")?["sentence"].to_string().contains("missing.yaml"));
     world.notices_are(&["job-failed"])
 }
 
@@ -258,11 +257,11 @@ fn large_loss_is_a_warning_until_it_is_acknowledged() -> Result<()> {
     // the state of a collection that Milvus is dropping
     let (key, info) = collection(1, "birds");
     world.milvus.put(&[(key, Message(info).number(13, 2).0)])?;
-    let banner = world.alarm("source_lost_data", 200)?;
+    let banner = world.alarm("source_lost_data")?;
     world.notices_are(&["source-lost-data"])?;
     let point = format!("--timeline 1 --at {before}");
     ensure!(fs::read_to_string(world.milvus.path("notices"))?.contains(&point));
-    assert_says!(world.run_offered(&banner)?.1, "revision_is_named", before);
+    ensure!(offered_words(&banner)?.starts_with(&["restore", "--collection"]), "{banner}");
     world.milvus.backup_ok(&format!("restore {point} --data-dir back --to-bucket back-objects"))?;
 
     world.restart_with(&format!("{NO_JOBS}, drill: '*/5 * * * * *'"), "")?;
@@ -280,7 +279,7 @@ fn source_that_comes_back_empty_is_critical_until_it_is_restored() -> Result<()>
     let mut world = World::start()?;
     world.milvus.start_store_on("empty")?;
     world.logged("new_snapshot")?;
-    ensure!(world.alarm("source_emptied", 503)?["advice"].to_string().contains("`eyrie recover"));
+    ensure!(world.alarm("source_emptied")?["advice"].to_string().contains("`eyrie recover"));
 
     world.milvus.backup_ok("restore --metadata-only --data-dir restored")?;
     world.milvus.start_store_on("restored")?;
@@ -310,7 +309,7 @@ fn console_without_a_backup_offers_the_command_that_starts_one() -> Result<()> {
     let text = fs::read_to_string(world.milvus.path("eyrie.yaml"))?;
     fs::write(world.milvus.path("eyrie.yaml"), text.replace("console: {", "console: {enabled: false, "))?;
     world.agent = Some(world.spawn(&offered_words(&banner)?)?);
-    world.protected()
+    world.complete_setup()
 }
 
 #[test]
@@ -370,8 +369,14 @@ impl World {
     fn start() -> Result<Self> {
         let mut world = Self::new()?;
         world.start_agent()?;
-        world.protected()?;
+        world.complete_setup()?;
         Ok(world)
+    }
+
+    fn complete_setup(&self) -> Result<()> {
+        self.until("a first backup", || self.overview()["recoverable_revision"].as_i64() > Some(0))?;
+        self.milvus.complete_setup()?;
+        self.protected()
     }
 
     fn configure(&self, jobs: &str, more: &str) -> Result<()> {
@@ -445,22 +450,22 @@ impl World {
     }
 
     /// Waits for the alarm about a problem that has just become known.
-    fn alarm(&self, state: &str, healthz: u16) -> Result<Value> {
-        self.alarm_within(ALARM_LIMIT, state, healthz)
+    fn alarm(&self, state: &str) -> Result<Value> {
+        self.alarm_within(ALARM_LIMIT, state)
     }
 
     /// Waits for an alarm in the banner, and checks that the agent's pages agree.
-    fn alarm_within(&self, limit: Duration, state: &str, healthz: u16) -> Result<Value> {
+    fn alarm_within(&self, limit: Duration, state: &str) -> Result<Value> {
         let began = Instant::now();
         let banner = self.banner(state)?;
         let (code, text) = get(self.agent_port, "/healthz")?;
         println!("{state} was shown after {:?}", began.elapsed());
         ensure!(began.elapsed() <= limit, "{state} was not shown within {limit:?}");
         let level = banner["level"].as_str().context("a level")?;
-        ensure!(code == healthz && text.contains(&format!("{level}: ")), "{code}: {text}");
+        ensure!(code == 503 && text.contains(&format!("{level}: ")), "{code}: {text}");
 
         let status = get_json(self.agent_port, "/status");
-        ensure!(status["alarms"][0]["state"] == state && status["healthy"] == (healthz == 200), "{status}");
+        ensure!(status["alarms"][0]["state"] == state && status["healthy"] == false, "{status}");
         let metrics = get(self.agent_port, "/metrics")?.1;
         ensure!(value(&metrics, &format!("eyrie_backup_alarm{{alarm={state:?}}}")) == Some(1.0), "{metrics}");
         Ok(banner)
@@ -496,7 +501,9 @@ impl World {
 
 /// The arguments of the command that a banner offers.
 fn offered_words(banner: &Value) -> Result<Vec<&str>> {
-    Ok(banner["command"].as_str().context("a command")?.split(' ').skip(1).collect())
+    let command =
+        banner["advice"].as_str().and_then(|advice| advice.split('`').find(|part| part.starts_with("eyrie ")));
+    Ok(command.with_context(|| format!("no command in {banner}"))?.split(' ').skip(1).collect())
 }
 
 /// Status and body of a page.

@@ -87,8 +87,8 @@ fn another_milvus_is_not_flushed_and_is_an_alarm_until_that_ends() -> Result<()>
     world.api.state().collections = list_collections(101);
     let _agent = world.spawn("agent", &[])?;
     world.until("the alarm", || says!(world.log(), "alarm_began", "flush_failed"))?;
-    let health = world.page("healthz");
-    ensure!(health.starts_with("ok"), "{health}");
+    let health = world.page("status");
+    ensure!(health.contains("flush_failed"), "{health}");
     assert_says!(health, "cannot_be_flushed", 1, 2);
     assert_says!(health, "set_the_address", "milvus.address");
     ensure!(world.api.state().flushed.is_empty(), "{health}");

@@ -215,6 +215,7 @@ fn a_server_that_ignores_locks_is_never_called_locked() -> Result<()> {
     snapshot_with(&milvus, 1)?;
     milvus.backup_ok("copy")?;
     milvus.backup_ok("expire")?;
+    milvus.complete_setup()?;
     assert_eq!((&read("status")?["ok"], &read("show")?["object_lock"]["is_locked"]), (&json!(true), &json!(true)));
 
     for (addresses, copy) in [([&*server, &relay], "replica"), ([&relay, &server], "archive")] {

@@ -332,7 +332,10 @@ fn the_advice_after_a_damaged_change_log_works_as_printed() -> Result<()> {
         assert!(text.contains("`eyrie backup take --config eyrie.yaml`"), "{text}");
     }
     milvus.backup_ok("take")?;
-    milvus.backup_ok("check").map(drop)
+    // the times of the lost file stay lost
+    let check: serde_json::Value = serde_json::from_str(&milvus.backup("check -w json")?.stdout)?;
+    assert_eq!([&check["answers"]["restore"], &check["answers"]["history"]], ["yes", "no"]);
+    Ok(())
 }
 
 /// A `tail` process; killed on drop.

@@ -70,6 +70,7 @@ fn every_runbook_is_followed() -> Result<()> {
 
 fn make_first_backup(host: &mut Host, page: &mut Examples) -> Result<()> {
     page.run(&host.machine, "eyrie init")?;
+    page.run(&host.machine, "eyrie backup acknowledge")?;
     page.run(&host.machine, "eyrie status")?;
 
     host.call(&json!([["create", "birds", false]]))?;

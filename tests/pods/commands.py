@@ -109,6 +109,7 @@ with tempfile.TemporaryDirectory() as folder:
     rows = session("small")
     os.environ |= {"AWS_ENDPOINT_URL": "http://r-minio:9000", "AWS_ACCESS_KEY_ID": "minioadmin", "AWS_SECRET_ACCESS_KEY": "minioadmin"}
     eyrie("init", "--kubernetes", f"{NAMESPACE}/r", "--archive", "s3://backups/milvus")
+    eyrie("backup", "acknowledge", "--risk", "shared-place,local-key,no-receiver")
     assert "Milvus is protected." in eyrie("status")
     check_undo(rows)
     check_heal()

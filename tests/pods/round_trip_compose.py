@@ -41,6 +41,7 @@ def protect():
     await_archived(lambda: run("docker", "exec", agent, *CHECK, code=(0, 1), **as_user))
 
     # each runs itself beside the agent
+    run(EYRIE, "backup", "acknowledge", "--risk", "shared-place,no-receiver", **as_user)
     run(EYRIE, "status", says="Milvus is protected", **as_user)
     run(EYRIE, "backup", "take", says="through the running backup", **as_user)
     run(EYRIE, "history", says="rows inserted", **as_user)

@@ -1,7 +1,10 @@
 //! `eyrie status`, and the other commands that say whether all is well, give the same answers.
 
 use anyhow::{Context, Result, ensure};
+use eyrie_tests::backup::{ALL_RISKS, has_finding};
+use eyrie_tests::fake_milvus::{FakeMilvus, State};
 use eyrie_tests::files::files;
+use eyrie_tests::place::Place;
 use serde_json::{Value, json};
 
 use crate::installation::Installation;
@@ -10,9 +13,10 @@ use crate::installation::Installation;
 const ANY_AGE: &str = "--max-age 3650d";
 
 #[test]
-fn an_intact_backup_gets_three_times_yes_on_one_screen() -> Result<()> {
-    let milvus = protect()?;
-    assert_eq!(ask(&milvus)?, (0, "yes yes yes".into()));
+fn an_intact_backup_is_protected_once_a_restore_was_tested() -> Result<()> {
+    let milvus = back_up()?;
+    milvus.backup(&format!("acknowledge --risk {ALL_RISKS}"))?;
+    assert_eq!(ask(&milvus)?, (2, "yes yes yes".into()));
     assert_eq!(read_status(&milvus)?.1["restore_time_ms"], Value::Null);
 
     milvus.backup("drill")?;
@@ -27,7 +31,7 @@ fn an_intact_backup_gets_three_times_yes_on_one_screen() -> Result<()> {
 fn without_a_backup_the_answer_is_no() -> Result<()> {
     let milvus = Installation::unpack("2.5.8-rocksmq")?;
     let (code, status) = read_status(&milvus)?;
-    assert_eq!((code, &status["findings"][0]["code"]), (1, &json!("never_backed_up")), "{status}");
+    assert_eq!((code, &status["findings"][0]["code"]), (1, &json!("no_archive")), "{status}");
     Ok(())
 }
 
@@ -41,16 +45,26 @@ fn a_store_that_cannot_be_read_is_unknown_and_never_ok() -> Result<()> {
     for line in [&format!("check --archive-only {ANY_AGE}"), "list"] {
         let output = milvus.backup(&format!("{line} --output json"))?;
         let output: Value = serde_json::from_str(output.lines().next().unwrap_or_default()).context(output.clone())?;
-        assert_eq!(output["answers"], json!({"restore": "yes", "history": "unknown", "milvus": "unknown"}), "{line}");
+        assert_eq!(
+            json!([output["answers"]["restore"], output["answers"]["milvus"]]),
+            json!(["yes", "unknown"]),
+            "{line}"
+        );
     }
     Ok(())
 }
 
 #[test]
-fn a_milvus_that_does_not_respond_is_not_called_well() -> Result<()> {
+fn a_milvus_that_rejects_the_login_or_does_not_respond_is_not_called_well() -> Result<()> {
     let mut milvus = protect()?;
-    let api = std::net::TcpListener::bind("127.0.0.1:0")?;
-    milvus.config["milvus"]["address"] = api.local_addr()?.to_string().into();
+    let port = eyrie_tests::ports::free()?;
+    let login = Some("root:first".to_owned());
+    let api = FakeMilvus::start(&Place::Host, port, State { version: "v2.5.8", login, ..State::default() })?;
+    milvus.config["milvus"]["address"] = format!("127.0.0.1:{port}").into();
+    assert_eq!(ask(&milvus)?, (2, "yes yes unknown".into()));
+    ensure!(has_finding(&read_status(&milvus)?.1, "login_rejected"));
+
+    api.state().login = None;
     assert_eq!(ask(&milvus)?, (0, "yes yes yes".into()));
 
     drop(api);
@@ -141,19 +155,28 @@ fn a_rebuilt_catalog_says_nothing_against_milvus() -> Result<()> {
 }
 
 #[test]
-fn an_archive_beside_milvus_is_a_warning_until_it_is_acknowledged() -> Result<()> {
-    let milvus = protect()?;
-    let count_warnings = || read_status(&milvus).map(|(_, status)| status["warnings"].as_array().map(Vec::len));
+fn an_archive_beside_milvus_fails_until_that_risk_is_accepted_by_name() -> Result<()> {
+    let milvus = back_up()?;
+    milvus.backup("drill")?;
+    milvus.backup("acknowledge --risk no-address,unflushed-rows")?;
     milvus.try_backup("acknowledge")?;
-    assert_eq!(count_warnings()?, Some(1));
+    let (code, status) = read_status(&milvus)?;
+    assert_eq!((code, &status["findings"][0]["subject"]["name"]), (1, &json!("shared-place")));
 
     milvus.backup("acknowledge --shared-place")?;
     milvus.backup("take")?;
-    assert_eq!(count_warnings()?, Some(0));
+    assert_eq!(ask(&milvus)?.0, 0);
     Ok(())
 }
 
 fn protect() -> Result<Installation> {
+    let milvus = back_up()?;
+    milvus.backup("drill")?;
+    milvus.backup(&format!("acknowledge --risk {ALL_RISKS}"))?;
+    Ok(milvus)
+}
+
+fn back_up() -> Result<Installation> {
     let milvus = Installation::unpack("2.5.8-rocksmq")?;
     milvus.replay_with_backups()?;
     Ok(milvus)

@@ -17,6 +17,9 @@ use crate::binaries::Program;
 use crate::place::Place;
 use crate::store::bounded;
 
+/// The value of `acknowledge --risk` for a setup on one machine.
+pub const ALL_RISKS: &str = "metadata-only,unflushed-rows,shared-place,local-key,no-address,no-receiver";
+
 /// How long news of a tail are waited for.
 const PATIENCE: Duration = Duration::from_secs(90);
 

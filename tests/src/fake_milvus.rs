@@ -2,10 +2,12 @@
 //!
 //! Imported logs are stored as a segment, and counted by the segment that they come from. Inserted rows reach no queue.
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, Mutex, MutexGuard};
+use tonic::service::Interceptor;
 
 use anyhow::Result;
 use eyrie_api::milvus as pb;
@@ -38,6 +40,8 @@ struct Shared(Arc<Mutex<State>>);
 pub struct State {
     /// The release, such as `v2.3.5`.
     pub version: &'static str,
+    /// `USER:PASSWORD`, if every call must have it.
+    pub login: Option<String>,
     pub collections: BTreeMap<String, Collection>,
     /// The ID of the only partition of every collection.
     pub partition: i64,
@@ -72,7 +76,7 @@ impl FakeMilvus {
     pub fn start(place: &Place, port: u16, state: State) -> Result<Self> {
         let state = Shared(Arc::new(Mutex::new(state)));
         let runtime = place.runtime()?;
-        let service = MilvusServiceServer::new(state.clone());
+        let service = MilvusServiceServer::with_interceptor(state.clone(), state.clone());
         // the socket must be made on a thread of that place
         let bound = runtime.spawn(tokio::net::TcpListener::bind(("127.0.0.1", port)));
         let listener = TcpListenerStream::new(runtime.block_on(bound)??);
@@ -113,6 +117,18 @@ impl Shared {
         receiver.try_send(columns).map_err(|error| Status::internal(error.to_string()))?;
         let now = std::time::UNIX_EPOCH.elapsed().map_err(|error| Status::internal(error.to_string()))?;
         Ok(Response::new(pb::MutationResult { timestamp: (now.as_millis() as u64) << 18, ..Default::default() }))
+    }
+}
+
+impl Interceptor for Shared {
+    fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
+        let given = request.metadata().get("authorization").and_then(|token| BASE64_STANDARD.decode(token).ok());
+        match &self.lock().login {
+            Some(login) if given.as_deref() != Some(login.as_bytes()) => {
+                Err(Status::unauthenticated("auth check failure"))
+            }
+            _ => Ok(request),
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! A store with the keys of a small Milvus 2.6, its objects in a folder, and a backup configuration for both.
 
+use crate::backup::ALL_RISKS;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -118,6 +119,12 @@ impl SmallMilvus {
         let outcome = self.backup(line)?;
         ensure!(outcome.code == 0, "`{line}` ended with {}:\n{}", outcome.code, outcome.text);
         Ok(outcome.text)
+    }
+
+    /// Tests a restore, and accepts the standing risks of this setup. Only then can `status` and `/healthz` pass.
+    pub fn complete_setup(&self) -> Result<()> {
+        self.backup_ok(if self.path("key").exists() { "drill --identity key" } else { "drill" })?;
+        self.backup_ok(&format!("acknowledge --risk {ALL_RISKS}")).map(drop)
     }
 
     /// Starts such a command under `strace`. Each system call `call` on the file or folder `path` gets the `fault`,

@@ -74,6 +74,7 @@ const AGENT_ORDER: &[&[&str]] = &[
         "job_history",
         "jobs",
         "lock_keeper",
+        "report_keeper",
         "lost_records",
         "metrics",
         "milvus_watch",

@@ -91,6 +91,7 @@ pub(crate) fn give_secrets(config: &mut Config, folder: &Path, secrets: &Secrets
     }
     let keys = buckets.into_iter().flat_map(|one| [&mut one.access_key, &mut one.secret_key, &mut one.session_token]);
     all.extend(keys.flatten().chain(config.agent.notify.iter_mut().filter_map(|target| target.webhook_from.as_mut())));
+    all.extend(config.agent.heartbeat_from.as_mut());
 
     for source in all {
         let is_meant = |name: &str| *source == SecretSource::File(folder.join(name));

@@ -58,7 +58,7 @@ pub(crate) fn start(config: &Config, file: &Path, agent: Option<AgentHandle>) ->
     let inspector = eyrie_console::inspector(config.clone());
     let monitor = match &agent {
         Some(agent) => agent.monitor.clone(),
-        None => Monitor::without_agent(config, eyrie_agent::doctor::source_check(config.clone()))?,
+        None => Monitor::without_agent(config, file, eyrie_agent::doctor::source_check(config.clone()))?,
     };
     Console::start(Setup { config: config.clone(), config_file: file.to_owned(), program, agent, monitor, inspector })
 }

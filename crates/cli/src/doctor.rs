@@ -51,7 +51,8 @@ pub(super) struct Args {
     /// Root path of the Milvus to check [default: by-dev; for the bucket, every Milvus]
     #[arg(long)]
     root_path: Option<String>,
-    /// Configuration of the backup: check its source, its archive, and Milvus's bucket
+    /// Configuration of the backup: check its source, its archive, and Milvus's bucket [default: the one that `status` finds,
+    /// unless flags name a store]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Milvus's bucket: check that it has the files that the metadata names
@@ -77,7 +78,13 @@ enum Output {
 /// Runs the command and returns the exit code.
 pub(crate) fn run(args: Vec<OsString>) -> Exit {
     let has_endpoints = args.iter().any(|arg| arg.as_encoded_bytes().starts_with(b"--endpoints"));
-    let args: Args = crate::arguments::parse("eyrie doctor", args).map_err(|code| if code == 0 { 0 } else { USAGE })?;
+    let mut args: Args =
+        crate::arguments::parse("eyrie doctor", args).map_err(|code| if code == 0 { 0 } else { USAGE })?;
+    // with flags for another store, a found configuration could be that of the wrong backup
+    let names_store = has_endpoints || args.snapshot.is_some() || std::env::var_os("ETCDCTL_ENDPOINTS").is_some();
+    if args.config.is_none() && !names_store && args.user.is_none() && args.cert.is_empty() && args.cacert.is_empty() {
+        args.config = crate::config::find().cloned();
+    }
     let examined = args.subject(has_endpoints).and_then(|subject| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| format!("cannot start: {error}"))?;

@@ -51,6 +51,7 @@ fn the_alarm_lasts_through_failed_checks_and_restarts_until_the_agent_may_heal()
     agent.wait_for("eyrie_backup_healed_files_total", 1.0)?;
     agent.wait_for(ALARM, 0.0)?;
     ensure!(std::fs::read(milvus.path("bucket").join(log_name(3, 1000)))? == content);
+    milvus.complete_setup()?;
     agent.wait_for("eyrie_backup_healthy", 1.0)
 }
 

@@ -1,5 +1,6 @@
 //! The life of a backup on each kind of object store: init, writes, hold, expire, verify, loss, recover.
 
+use eyrie_tests::backup::ALL_RISKS;
 use std::fs;
 use std::time::Duration;
 
@@ -78,6 +79,7 @@ fn tell(product: Product, objects: Objects) -> Result<()> {
     let rows = milvus.session("digest", "birds")?;
     let has_rows = || machine.backup("history -v", 0).is_ok_and(|history| says!(history, "rows_inserted", 20));
     ensure!(wait_until(LIMIT, has_rows), "{}", machine.backup("history -v", 0)?);
+    machine.backup(&format!("acknowledge --risk {ALL_RISKS}"), 0)?;
     machine.backup("status", 0)?;
 
     machine.end_agent()?;

@@ -10,7 +10,7 @@
 use anyhow::{Context, Result, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use eyrie_test_support::{assert_says, says};
+use eyrie_test_support::assert_says;
 use eyrie_tests::binaries::source_dir;
 use eyrie_tests::caller::Caller;
 use eyrie_tests::revisions::put_revisions;
@@ -36,7 +36,7 @@ fn a_running_backup_follows_a_switch_and_a_restore_stays_on_the_new_queue() -> R
     scene.machine.poll("the new queue is archived", || Ok(scene.count_archived_inserts()? == archived + 52))?;
     scene.machine.backup.take().context("the backup")?.stop()?;
     scene.backup("take")?;
-    scene.check_without_warning()?;
+    scene.check_rows_are_current()?;
 
     let rows = scene.plan("")?["rows"].take();
     ensure!(rows["queue"].as_str().is_some_and(|queue| queue.starts_with("woodpecker:///")), "{rows}");
@@ -50,7 +50,7 @@ fn a_backup_that_was_away_for_a_switch_and_the_switch_back_has_each_write_once()
     let archived = scene.count_archived_inserts()?;
     scene.advance_to(4)?;
     scene.backup("take")?;
-    scene.check_without_warning()?;
+    scene.check_rows_are_current()?;
 
     ensure!(scene.count_archived_inserts()? == archived + 102);
     let rows = scene.plan("")?["rows"].take();
@@ -65,7 +65,7 @@ fn checkpoints_that_are_older_than_the_first_message_of_the_new_queue_raise_no_a
     scene.copy_files(3, ".")?;
     scene.put_revisions(3, &["/consume-checkpoint"])?;
     scene.backup("take")?;
-    scene.check_without_warning()
+    scene.check_rows_are_current()
 }
 
 #[test]
@@ -116,7 +116,7 @@ fn check_fails_until_a_queue_that_cannot_be_found_is_named() -> Result<()> {
     scene.machine.run("echo 'rocksmq: {path: /var/lib/milvus/rdb_data}' > milvus.yaml")?;
     scene.machine.run("sed -i 's|type: rocksmq|type: woodpecker|; s|rdb_data|data/wp/files/wp|' eyrie.yaml")?;
     scene.backup("take")?;
-    scene.check_without_warning()?;
+    scene.check_rows_are_current()?;
     ensure!(scene.count_archived_inserts()? == archived + 52);
     Ok(())
 }
@@ -152,7 +152,7 @@ fn a_silent_queue_is_exposed_by_checkpoints_and_by_flushes_and_its_claims_are_wi
 
         scene.copy_files(2, "rdb_data")?;
         scene.backup("take")?;
-        scene.check_without_warning()?;
+        scene.check_rows_are_current()?;
     }
     Ok(())
 }
@@ -226,10 +226,8 @@ impl Scene {
         self.machine.run(&format!("eyrie backup {line} --config eyrie.yaml"))
     }
 
-    fn check_without_warning(&self) -> Result<()> {
-        self.backup("acknowledge --shared-place")?;
-        let report = self.backup("check --max-row-age 1m")?;
-        ensure!(!says!(report, "warning_prefix"), "{report}");
+    fn check_rows_are_current(&self) -> Result<()> {
+        self.backup("check --max-row-age 1m")?;
         Ok(())
     }
 

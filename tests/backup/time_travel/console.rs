@@ -165,7 +165,7 @@ fn the_sentence_follows_what_can_be_restored() -> Result<()> {
     let (name, _) = files(&world.path("archive/objects"))?.pop_first().context("an object")?;
     std::fs::remove_file(world.path("archive/objects").join(name))?;
     output(&mut world.command("verify")?, 1)?;
-    world.shows_snapshot("overview", "archive_is_damaged")?;
+    world.shows("overview", "\"state\":\"damaged\"")?;
     std::fs::remove_dir_all(world.path("archive"))?;
     world.shows("overview", "archive_emptied").map(drop)
 }

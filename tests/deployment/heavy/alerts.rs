@@ -22,7 +22,7 @@ const STEPS: u32 = 90;
 type Course = (&'static str, &'static str);
 
 /// When each alert of the agent must fire.
-const AGENT: [(&str, &[Course]); 34] = [
+const AGENT: [(&str, &[Course]); 35] = [
     ("EyrieBackupAgentDown", &[("-eyrie_backup_up", "")]),
     ("EyrieBackupNotFollowing", &[("eyrie_backup_up", "0+0")]),
     ("EyrieBackupArchiveEmptied", &[("eyrie_backup_alarm{alarm=\"archive_emptied\"}", "1+0")]),
@@ -58,11 +58,18 @@ const AGENT: [(&str, &[Course]); 34] = [
     ("EyrieBackupHole", &[("eyrie_backup_holes_total", "0+1")]),
     ("EyrieBackupHistoryBroke", &[("eyrie_backup_failures_total{what=\"history\"}", "0+1")]),
     ("EyrieBackupNoFull", &[("eyrie_backup_last_success_timestamp_seconds{task=\"full\"}", "60+0")]),
-    ("EyrieBackupNotVerified", &[("eyrie_backup_last_success_timestamp_seconds{task=\"verify\"}", "60+0")]),
+    (
+        "EyrieBackupNotVerified",
+        &[
+            ("eyrie_backup_last_success_timestamp_seconds{task=\"verify\"}", "0+0"),
+            ("eyrie_backup_start_timestamp_seconds", "60+0"),
+        ],
+    ),
     ("EyrieBackupDamaged", &[("eyrie_backup_damaged_files", "1+0")]),
     ("EyrieBackupJobFails", &[("eyrie_backup_job_runs_total{task=\"verify\",result=\"failed\"}", "0+1")]),
     ("EyrieBackupDrillFailed", &[("eyrie_backup_drill_ok", "0+0")]),
     ("EyrieBackupNotRestorable", &[("eyrie_backup_answer{question=\"restore\",answer=\"yes\"}", "0+0")]),
+    ("EyrieBackupNotProtected", &[("eyrie_backup_healthy", "0+0")]),
     ("EyrieBackupNoticesLost", &[("eyrie_backup_notices_failed_total", "0+1")]),
 ];
 

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use eyrie_test_support::assert_says;
-use eyrie_tests::backup::Backup;
+use eyrie_tests::backup::{Backup, has_finding};
 use eyrie_tests::binaries::source_dir;
 use eyrie_tests::files::files;
 use eyrie_tests::place::{Place, wait_until};
@@ -18,6 +18,8 @@ use serde_json::Value;
 use super::{FILES, PATIENCE, newest, releases, start, text, unpack};
 use crate::backup::replicas::{Agent, agent_settings, keygen, restore};
 
+/// The format that the program writes.
+const FORMAT: u32 = 4;
 /// Segments of two objects each, so that the objects are packed.
 const FIXTURE_SEGMENTS: u64 = 60;
 
@@ -50,7 +52,9 @@ fn an_agent_migrates_its_archive_and_its_replica() -> Result<()> {
     };
     ensure!(wait_until(PATIENCE, is_copied), "{}", fs::read_to_string(milvus.path("agent.log"))?);
     for flags in ["", "--replica near"] {
-        ensure!(list(&milvus, flags)["format"] == 3 && newest(&list(&milvus, flags).to_string())? == (2, revision));
+        ensure!(
+            list(&milvus, flags)["format"] == FORMAT && newest(&list(&milvus, flags).to_string())? == (2, revision)
+        );
         restore(&milvus, &format!("{flags} --identity key --at latest"), &[1, 2])?;
     }
     assert_says!(milvus.backup_ok("migrate")?, "already_migrated");
@@ -82,6 +86,21 @@ fn the_fixture_of_format_2_is_restored_and_continued() -> Result<()> {
 #[test]
 fn the_fixture_of_format_3_is_restored_and_continued() -> Result<()> {
     use_fixture(&source_dir().join("released/archive-3.tar.zst"), 3)
+}
+
+#[test]
+fn the_fixture_of_format_4_has_its_findings_and_decisions_in_both_copies() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    eyrie_tests::files::unpack(&source_dir().join("released/archive-4.tar.zst"), &milvus.path(""))?;
+    for copy in ["archive", "replica"].map(|name| milvus.path(name)) {
+        let output = milvus.eyrie.output(&["status", "--archive", text(&copy), "--since", "36500d", "-w", "json"])?;
+        let status: Value = serde_json::from_slice(&output.stdout)?;
+        ensure!(has_finding(&status, "bucket_damaged") && has_finding(&status, "stopped"), "{status:#}");
+        ensure!(status["accepted_risks"].as_array().is_some_and(|risks| risks.len() == 3), "{status:#}");
+        ensure!(status["audit"]["drills"][0]["result"] == "succeeded", "{status:#}");
+        milvus.eyrie.run(&["verify", "--archive", text(&copy), "--read-data"])?;
+    }
+    Ok(())
 }
 
 #[test]
@@ -197,7 +216,7 @@ fn use_fixture(fixture: &Path, format: u32) -> Result<()> {
     // another store, so a new timeline
     milvus.flush(1)?;
     milvus.backup_ok("take --take-over")?;
-    ensure!(list(&milvus, "")["format"] == 3);
+    ensure!(list(&milvus, "")["format"] == FORMAT);
     restore(&milvus, "--identity key --at latest", &[1])?;
     restore(&milvus, "--identity key --timeline 1 --at latest", &segments)
 }
@@ -212,6 +231,8 @@ fn use_and_migrate(file: &Path) -> Result<()> {
     let identity: Vec<&str> = identity.iter().map(String::as_str).collect();
     let queue: &[&str] = if known.unflushed_rows.is_some() { &["--empty-queue"] } else { &[] };
     let first_format = match file.parent().and_then(Path::file_name).and_then(|release| release.to_str()) {
+        // its drills migrate it
+        _ if known.upkeep.is_some() => FORMAT,
         Some("1" | "2") => 1,
         Some("3" | "4") => 2,
         _ => 3,
@@ -222,7 +243,7 @@ fn use_and_migrate(file: &Path) -> Result<()> {
     backup(&[&["restore", "--objects-only", "--to-bucket", text(&objects)][..], &identity].concat())?;
     let store = start(root.path(), &dir.join("store"), &place)?;
     let (first, mut restored) = (known.revision.to_string(), Vec::new());
-    for (name, format) in [("released", first_format), ("migrated", 3)] {
+    for (name, format) in [("released", first_format), ("migrated", FORMAT)] {
         let list = backup(&["list", "--output", "json"])?;
         ensure!(newest(&list)? == (1, store.revision()?) && serde_json::from_str::<Value>(&list)?["format"] == format);
 

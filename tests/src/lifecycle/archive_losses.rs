@@ -51,7 +51,7 @@ impl World {
         let is_same_history = timeline == self.oracle.listing.timeline && !self.model.has_had_large_loss();
         let needs_operator = !is_same_history || !self.held.is_empty() || self.has_failed_drill;
         let must_continue =
-            !needs_operator && self.is_agent_healthy() && self.paused.is_none() && self.can_be_archived();
+            !needs_operator && self.is_agent_free_of_alarms() && self.paused.is_none() && self.can_be_archived();
 
         self.shell.record("# the archive's storage falls back to its snapshot");
         self.signal_writer(Signal::STOP, "STOP")?;

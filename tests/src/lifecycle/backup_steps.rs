@@ -85,11 +85,12 @@ impl World {
 
     pub(super) fn stop_writer(&mut self, signal: Signal, name: &str) -> Result<()> {
         self.check_writer_runs()?;
+        let must_tell = signal == Signal::TERM && self.features.has_stored_findings && self.is_agent_writing();
         let Some(mut writer) = self.writer.take() else { return Ok(()) };
         self.shell.signal(&writer.process, signal, name)?;
         let code = writer.process.wait(self.shell.timeout)?;
         require!(code.is_some(), "a writer does not stop", "{}", writer.process.output_end());
-        Ok(())
+        if must_tell { self.require_last_notice() } else { Ok(()) }
     }
 
     pub(super) fn pause(&mut self) -> Result<()> {
@@ -105,6 +106,9 @@ impl World {
 
     pub(super) fn resume(&mut self) -> Result<()> {
         let Some(mut writer) = self.paused.take() else { return Ok(()) };
+        if writer.is_replaced {
+            std::fs::write(self.shell.dir.join(format!("replaced-{}", writer.process.id())), "")?;
+        }
         self.shell.signal(&writer.process, Signal::CONT, "CONT")?;
         if writer.is_replaced {
             self.shell.record(format!("wait ${}", writer.process.name));

@@ -200,6 +200,10 @@ impl Campaign {
                 world.check_holds()?;
                 world.copy_after(*step)?;
             }
+            if world.is_receiver_down {
+                world.toggle_receiver()?;
+                world.check_judges()?;
+            }
             world.check_at_end()?;
             world.copy_and_check(0)
         });
@@ -248,7 +252,9 @@ fn detect_features() -> Result<Features> {
     let has_bucket_job = shell.run("backup heal --help")?.code == 0;
     let has_holds_and_replicas = shell.run("backup hold --help")?.code == 0;
     let has_format_2 = shell.run("backup migrate --help")?.code == 0;
+    let has_stored_findings = shell.run("backup acknowledge --help")?.stdout.contains("--risk");
     Ok(Features {
+        has_stored_findings,
         has_status,
         has_rebuild,
         has_allow_unencrypted,

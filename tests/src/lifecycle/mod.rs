@@ -9,6 +9,8 @@
 //! world         one installation, and what the test knows about it
 //!   milvus_steps, rows, source_steps                            what Milvus and its store do
 //!   backup_steps, archive_steps, archive_losses, expiry, keys   what happens to the backup
+//!   alarm_steps                                                 risks, the receiver, Milvus's login, failing jobs
+//!   judges                                                      compares all that give a verdict
 //!   oracle, verdict, probe, pages, reachable, foreign_files     check the invariants
 //!   holds, replica                                              hold points, and copy the archive between steps
 //! model         the true keys and objects of every revision
@@ -17,6 +19,7 @@
 //! listing, snapshot_file      read the output of `list` and of `restore`
 //! ```
 
+mod alarm_steps;
 mod archive_losses;
 mod archive_steps;
 mod backup_steps;
@@ -24,6 +27,7 @@ mod campaign;
 mod expiry;
 mod foreign_files;
 mod holds;
+mod judges;
 mod keys;
 mod listing;
 mod milvus_steps;

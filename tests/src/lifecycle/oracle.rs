@@ -107,8 +107,12 @@ impl World {
         if is_reassessed || (!is_unchanged && step.choice.is_multiple_of(2)) {
             self.check_older_complete_point()?;
         }
+        let judged = self.oracle.judged;
         self.check_verdict()?;
         self.check_pages()?;
+        if self.agent().is_some() || self.oracle.judged != judged {
+            self.check_judges()?;
+        }
 
         self.oracle.checked_listing = self.oracle.listing.clone();
         self.oracle.has_expired = false;

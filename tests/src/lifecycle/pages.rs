@@ -1,9 +1,9 @@
 //! The agent's pages and the console's overview must agree with `list`; its jobs must run.
 
+use crate::backup::value;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use eyrie_test_support::says;
 use serde_json::Value;
 
 use super::listing::{Claim, Point};
@@ -17,25 +17,44 @@ const PAGES_PAUSE: Duration = Duration::from_millis(500);
 const SCHEDULE_TICKS: Duration = Duration::from_secs(3);
 
 /// What the pages say at one moment.
-struct Pages {
+pub(super) struct Pages {
     is_healthy: bool,
     health: String,
-    status: Value,
+    pub(super) status: Value,
+    metrics: String,
     overview: Value,
 }
 
 impl Pages {
-    fn read(ports: AgentPorts) -> Self {
+    pub(super) fn read(ports: AgentPorts) -> Self {
         let (code, health) = http("GET", ports.agent, "/healthz").unwrap_or_default();
         let status = read_json(ports.agent, "/status");
-        Self { is_healthy: code == 200, health, status, overview: read_json(ports.console, "/api/v1/overview") }
+        let (_, metrics) = http("GET", ports.agent, "/metrics").unwrap_or_default();
+        Self {
+            is_healthy: code == 200,
+            health,
+            status,
+            metrics,
+            overview: read_json(ports.console, "/api/v1/overview"),
+        }
+    }
+
+    /// Whether `/healthz`, the console and the metrics each say that all is well.
+    pub(super) fn list_verdicts(&self) -> [bool; 3] {
+        [self.is_healthy, self.is_protected(), value(&self.metrics, "eyrie_backup_healthy") == Some(1.0)]
+    }
+
+    /// Whether all is well, apart from the standing risks and the test of a restore.
+    fn is_free_of_alarms(&self) -> bool {
+        self.is_healthy
+            || ["restore", "history", "milvus", "agent"].iter().all(|name| self.status["answers"][name] == "yes")
     }
 
     fn is_protected(&self) -> bool {
         self.overview["protection"]["level"] == "ok"
     }
 
-    fn describe(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         format!("/healthz: {}\n/status: {}\noverview: {}\n", self.health.trim(), self.status, self.overview)
     }
 }
@@ -46,8 +65,12 @@ impl World {
         self.writer.as_ref()?.agent
     }
 
-    pub(super) fn is_agent_healthy(&self) -> bool {
-        self.agent().is_some_and(|ports| Pages::read(ports).is_healthy)
+    pub(super) fn is_agent_free_of_alarms(&self) -> bool {
+        self.agent().is_some_and(|ports| Pages::read(ports).is_free_of_alarms())
+    }
+
+    pub(super) fn is_agent_writing(&self) -> bool {
+        self.agent().is_some_and(|ports| read_json(ports.agent, "/status")["running"] == true)
     }
 
     /// Waits until the pages agree with `list`.
@@ -71,22 +94,18 @@ impl World {
         let alarm = poll(self.shell.timeout, || {
             std::thread::sleep(PAGES_PAUSE);
             let pages = Pages::read(ports);
-            Ok((!pages.is_healthy && !pages.is_protected()).then_some(()))
+            Ok((!pages.is_free_of_alarms() && !pages.is_protected()).then_some(()))
         })?;
         require!(alarm.is_some(), "a dead source is called healthy", "\n{}", Pages::read(ports).describe());
 
-        let notice = poll(self.shell.timeout, || Ok((self.count_notices() > earlier_notices).then_some(())))?;
+        let notice = poll(self.shell.timeout, || Ok((self.read_notices().len() > earlier_notices).then_some(())))?;
         require!(notice.is_some(), "no notice about a dead source", "\n{}", Pages::read(ports).describe());
         Ok(())
     }
 
-    pub(super) fn count_notices(&self) -> usize {
-        std::fs::read_to_string(self.shell.dir.join("notices")).unwrap_or_default().lines().count()
-    }
-
     /// Runs a job through the console, and returns its result; `None` if the agent is not able to.
     pub(super) fn run_job(&mut self, job: &str) -> Result<Option<String>> {
-        let Some(ports) = self.agent().filter(|ports| read_json(ports.agent, "/status")["running"] == true) else {
+        let Some(ports) = self.agent().filter(|_| self.is_agent_writing()) else {
             return Ok(None);
         };
         let before = job_status(ports, job);
@@ -136,13 +155,12 @@ impl World {
     fn find_disagreement(&self, pages: &Pages) -> Option<&'static str> {
         let listing = &self.oracle.listing;
         let (newest, claim) = listing.newest()?;
-        let says_all_is_well = pages.is_healthy || pages.is_protected();
+        let says_all_is_well = pages.is_free_of_alarms() || pages.is_protected();
         if says_all_is_well && matches!(claim, Claim::ObjectsMissing | Claim::Doubtful) {
             return Some("an incomplete point is called healthy or protected");
         }
-        // if the collections were dropped on this timeline, a warning is enough
-        let has_no_warning = pages.health.trim() == "ok" || pages.is_protected();
-        if has_no_warning && self.model.current().collections.is_empty() && self.oracle.has_point_before_loss(newest) {
+        if says_all_is_well && self.model.current().collections.is_empty() && self.oracle.has_point_before_loss(newest)
+        {
             return Some("an emptied source is called healthy or protected");
         }
 
@@ -163,11 +181,9 @@ impl World {
         if named != [Some(newest.revision); 2] {
             return Some("a page does not call the newest complete point recoverable");
         }
-        let has_failed_job = pages.status["failures"].as_object().is_some_and(|failures| !failures.is_empty());
-        // earlier revisions stay doubtful after the index was rebuilt
-        let names_lost_index = self.damage.has_lost_index_file && says!(pages.health, "index_file_lost");
-        let may_alarm = has_failed_job || names_lost_index || self.has_failed_drill || self.model.may_have_large_loss();
-        (!pages.is_healthy && !may_alarm).then_some("a complete backup is called unhealthy")
+        let mut alarms = pages.status["alarms"].as_array().into_iter().flatten();
+        let is_explained = alarms.all(|alarm| alarm["code"].as_str().is_none_or(|code| self.has_cause_for(code)));
+        (!is_explained).then_some("a complete backup has an alarm without a cause")
     }
 }
 

@@ -79,9 +79,9 @@ impl World {
         self.restore_to_scratch(&format!("{} --partial{}", flags_of(point), self.identities()))
     }
 
-    /// Restores a point of the folder `replica`.
+    /// Restores a point of the replica.
     pub(super) fn probe_replica(&mut self, point: Point) -> Result<Probe> {
-        self.restore_to_scratch(&format!("{} --archive ./replica{}", flags_of(point), self.identities()))
+        self.restore_to_scratch(&format!("{} --archive {}{}", flags_of(point), self.replica_dir, self.identities()))
     }
 
     fn restore_completely(&mut self, flags: &str) -> Result<Probe> {

@@ -22,8 +22,8 @@ impl World {
 
     /// The store dies, and comes back with its data.
     pub(super) fn interrupt_source(&mut self) -> Result<()> {
-        let notices = self.count_notices();
-        let was_healthy = self.is_agent_healthy();
+        let notices = self.read_notices().len();
+        let was_healthy = self.is_agent_writing() && !self.is_receiver_down && self.is_agent_free_of_alarms();
         self.source.kill();
         if was_healthy {
             self.require_alarm_about_dead_source(notices)?;
@@ -80,6 +80,7 @@ impl World {
         }
 
         self.source.kill();
+        let had_milvus = self.milvus.take().is_some();
         let queue_flag = self.queue.as_ref().map_or("", |queue| {
             queue.close();
             " --move-queue-aside"
@@ -104,6 +105,7 @@ impl World {
         require!(outcome.code == 0, "a complete point cannot be restored in place", "{}", outcome.summary);
         std::fs::create_dir_all(self.shell.dir.join("bucket"))?;
         self.queue.as_mut().map(Queue::reopen).transpose()?;
+        had_milvus.then(|| self.start_milvus()).transpose()?;
 
         let wrong = self.unavailable_objects(&state);
         require!(wrong.is_empty(), "a restore in place leaves wrong objects", "{wrong:?}\n{}", outcome.summary);

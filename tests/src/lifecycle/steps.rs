@@ -63,6 +63,13 @@ pub(super) enum Action {
     WriteRows,
     SaveCheckpoint,
     DamageRows,
+    PromoteReplica,
+    CompleteSetup,
+    ToggleReceiver,
+    TogglePassword,
+    FailJob,
+    /// From here on, the configuration has the address of a Milvus.
+    UseMilvus,
     /// Wherever it stands, the history has a queue from its beginning.
     UseQueue,
     /// Wherever it stands, the archive is in MinIO.
@@ -87,10 +94,12 @@ pub(super) enum Theme {
     Machines,
     Queue,
     S3,
+    Alarms,
+    Login,
 }
 
 /// Each action with its name, theme and weight.
-const ACTIONS: [(Action, &str, Theme, u64); 52] = [
+const ACTIONS: [(Action, &str, Theme, u64); 58] = [
     (Action::CreateCollection, "create-collection", Theme::Always, 2),
     (Action::DropCollection, "drop-collection", Theme::Always, 1),
     (Action::Insert, "insert", Theme::Always, 8),
@@ -141,16 +150,26 @@ const ACTIONS: [(Action, &str, Theme, u64); 52] = [
     (Action::WriteRows, "write-rows", Theme::Queue, 16),
     (Action::SaveCheckpoint, "save-checkpoint", Theme::Queue, 4),
     (Action::DamageRows, "damage-rows", Theme::Queue, 2),
+    (Action::PromoteReplica, "promote-replica", Theme::Losses, 3),
+    (Action::CompleteSetup, "complete-setup", Theme::Always, 4),
+    (Action::ToggleReceiver, "toggle-receiver", Theme::Alarms, 5),
+    (Action::FailJob, "fail-job", Theme::Alarms, 5),
+    (Action::TogglePassword, "toggle-password", Theme::Login, 5),
+    (Action::UseMilvus, "use-milvus", Theme::Login, 0),
     (Action::UseQueue, "use-queue", Theme::Queue, 0),
     (Action::UseS3, "use-s3", Theme::S3, 0),
 ];
 
 /// Further weights of actions that every history has.
-const EMPHASES: [(Action, Theme, u64); 3] =
-    [(Action::Verify, Theme::Retention, 5), (Action::Expire, Theme::Retention, 7), (Action::Verify, Theme::Damage, 2)];
+const EMPHASES: [(Action, Theme, u64); 4] = [
+    (Action::Verify, Theme::Retention, 5),
+    (Action::Expire, Theme::Retention, 7),
+    (Action::Verify, Theme::Damage, 2),
+    (Action::StartAgent, Theme::Alarms, 8),
+];
 
 /// Each theme, with the percentage of histories that have it.
-const THEMES: [(Theme, u64); 14] = [
+const THEMES: [(Theme, u64); 16] = [
     (Theme::Objects, 50),
     (Theme::Source, 40),
     (Theme::Restores, 50),
@@ -165,6 +184,8 @@ const THEMES: [(Theme, u64); 14] = [
     (Theme::Machines, 30),
     (Theme::Queue, 30),
     (Theme::S3, 20),
+    (Theme::Alarms, 30),
+    (Theme::Login, 20),
 ];
 
 /// One step. Its text form is `NAME:CHOICE`, with a `+` at the end if it is hurried.
@@ -202,7 +223,7 @@ pub(super) fn generate(seed: u64, len: usize, themes: Option<&[Theme]>) -> Vec<S
         .collect();
 
     let mut situation = Situation::default();
-    let settings = [(Theme::Queue, Action::UseQueue), (Theme::S3, Action::UseS3)];
+    let settings = [(Theme::Queue, Action::UseQueue), (Theme::S3, Action::UseS3), (Theme::Login, Action::UseMilvus)];
     let settings = settings.into_iter().filter(|(theme, _)| themes.contains(theme));
     let mut steps: Vec<Step> = settings.map(|(_, action)| Step { action, choice: 0, is_hurried: false }).collect();
     while steps.len() < len {
@@ -234,6 +255,7 @@ impl Action {
     pub(super) fn is_command(self) -> bool {
         use Action::*;
         matches!(self, Take | KillTake | StartTail | StartAgent | ChangeRecipients | Verify | Repair | Expire | Drill)
+            || matches!(self, CompleteSetup | FailJob)
     }
 
     fn is_write_of_milvus(self) -> bool {
@@ -249,13 +271,14 @@ impl Situation {
     fn allows(&self, action: Action) -> bool {
         use Action::*;
         match action {
-            Stop | Kill | SourceOutage => self.is_running,
+            Stop | Kill | SourceOutage | FailJob => self.is_running,
             Pause => self.is_running && !self.is_paused,
             Resume => self.is_paused,
             SetSourceBack => self.has_saved_source,
             Restore | Verify | Repair | Expire | RestoreLatest | Drill => self.has_archive,
             DamageObject | DamageIndex | DamageMetadata | DamageRecord | EmptySource => self.has_archive,
             DamageLoneReplica | AddForeignFile | DamageRows | SaveArchive | RebuildCatalog => self.has_archive,
+            PromoteReplica | CompleteSetup => self.has_archive,
             RollBackArchive => self.has_saved_archive,
             _ => true,
         }

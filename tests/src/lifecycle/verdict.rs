@@ -26,11 +26,14 @@ const ANY_AGE: &str = "--max-age 3650d";
 const ATTEMPTS_BESIDE_WRITER: usize = 4;
 const ATTEMPT_PAUSE: Duration = Duration::from_secs(2);
 
+const QUESTIONS: [&str; 5] = ["restore", "milvus", "history", "agent", "risks"];
+
 /// What `status` says.
 struct Status {
-    /// The exit codes that stand for the answers to the questions about the newest point and about Milvus.
+    /// The exit codes that stand for the answer about the newest point, and for all answers that `check` gives.
     restore: i32,
-    milvus: i32,
+    check: i32,
+    /// Whether the answers about the archive and about Milvus are yes.
     is_ok: bool,
     has_lost_source: bool,
     /// The codes of the findings about the newest point.
@@ -44,7 +47,7 @@ impl Status {
         let is_ok = check.code == 0;
         let code = if is_ok { 0 } else { 2 };
         let summary = check.summary.clone();
-        Self { restore: code, milvus: code, is_ok, has_lost_source: false, findings: Vec::new(), summary }
+        Self { restore: code, check: code, is_ok, has_lost_source: false, findings: Vec::new(), summary }
     }
 }
 
@@ -144,7 +147,7 @@ impl World {
     }
 
     /// Whether the history explains a finding that stays open although a restore succeeds.
-    fn has_cause_for(&self, code: &str) -> bool {
+    pub(super) fn has_cause_for(&self, code: &str) -> bool {
         match code {
             "drill_failed" => self.has_failed_drill,
             "catalog_damaged" => self.damage.has_lost_record,
@@ -156,16 +159,18 @@ impl World {
             "queue_not_archived" => {
                 self.damage.has_lost_rows || self.queue.as_ref().is_some_and(|queue| queue.has_lost_messages)
             }
+            "queue_gap" | "writes_unconfirmed" => self.queue.is_some(),
+            "login_rejected" => self.is_password_changed,
+            "undelivered" => self.is_receiver_down,
+            "risk" | "untested" => true,
             _ => false,
         }
     }
 
     fn check_other_judges(&mut self, status: &Status, check: &Outcome) -> Result<()> {
-        // no is worse than unknown
-        let expected = if status.restore == 1 || status.milvus == 1 { 1 } else { status.restore.max(status.milvus) };
-        let is_refused = check.code == 2 && expected != 0;
+        let is_refused = check.code == 2 && status.check != 0;
         require!(
-            check.code == expected || is_refused,
+            check.code == status.check || is_refused,
             "check differs from status",
             "{}{}",
             check.summary,
@@ -184,26 +189,17 @@ impl World {
         Ok(())
     }
 
-    /// Returns the name of the file.
-    fn write_config_of_new_machine(&self) -> Result<&'static str> {
-        let dir = &self.shell.dir;
-        let _ = std::fs::remove_dir_all(dir.join("new-state"));
-        let config = std::fs::read_to_string(dir.join("eyrie.yaml"))?;
-        std::fs::write(dir.join("new.yaml"), config.replace(&format!("/state{}\n", self.machine), "/new-state\n"))?;
-        Ok("new.yaml")
-    }
-
     fn read_status(&self) -> Result<Status> {
         let outcome = self.shell.run_unrecorded(&format!("status --config eyrie.yaml {ANY_AGE} -w json"))?;
         let status: Value = serde_json::from_str(&outcome.stdout).with_context(|| outcome.summary.clone())?;
-        let code_of = |question: &str| match status["answers"][question].as_str() {
-            Some("yes") => 0,
-            Some("no") => 1,
-            _ => 2,
+        // no is worse than unknown
+        let code_of = |questions: &[&str]| {
+            let has = |answer: &str| questions.iter().any(|question| status["answers"][question] == answer);
+            if has("no") { 1 } else { 2 * i32::from(has("unknown")) }
         };
-        let is_ok = ["restore", "history", "milvus"].map(code_of) == [0; 3];
+        let checked: &[&str] = if self.features.has_stored_findings { &QUESTIONS[..4] } else { &QUESTIONS[..2] };
         require!(
-            is_ok == (outcome.code == 0),
+            (code_of(&QUESTIONS) == 0) == (outcome.code == 0),
             "the exit code of status differs from its answers",
             "{}",
             outcome.summary
@@ -213,9 +209,9 @@ impl World {
         let has_lost_source = findings.clone().any(|finding| finding["code"] == "source_lost");
         let findings = findings.filter(|finding| finding["question"] == "restore");
         Ok(Status {
-            restore: code_of("restore"),
-            milvus: code_of("milvus"),
-            is_ok,
+            restore: code_of(&QUESTIONS[..1]),
+            check: code_of(checked),
+            is_ok: code_of(&QUESTIONS[..3]) == 0,
             has_lost_source,
             findings: findings.filter_map(|finding| finding["code"].as_str().map(str::to_owned)).collect(),
             summary: format!("`eyrie status` says {}: {:#}\n", status["answers"], status["findings"]),

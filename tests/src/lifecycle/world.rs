@@ -1,5 +1,6 @@
 //! One installation: a store, a bucket, an archive and its writers, with what the test knows about them.
 
+use crate::fake_milvus::FakeMilvus;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 
@@ -24,6 +25,9 @@ use crate::ports;
 pub(super) const RETENTION: &str =
     "retention: { fulls: [{ every: 1s, keep: 2s }], keep-last: 1, tail: 1m, min-age: 1s, superseded: 1s }";
 
+/// Until it learns of its successor, a resumed agent reports what it knew before its pause. That is left out.
+const RECEIVER: &str = "test ! -e receiver-down && { test -e replaced-$PPID || awk 1 >> notices; }";
+
 /// S3 refuses the requests of a machine whose clock is off by fifteen minutes.
 const S3_CLOCK_OFFSET_MAX_SECS: i64 = 800;
 
@@ -31,6 +35,7 @@ const S3_CLOCK_OFFSET_MAX_SECS: i64 = 800;
 pub(super) struct Ports {
     client: u16,
     peer: u16,
+    pub(super) milvus: u16,
     /// For a paused agent, a running one, and the one that replaces it.
     pub(super) agents: [AgentPorts; 3],
 }
@@ -50,6 +55,7 @@ pub(super) struct Features {
     pub(super) has_bucket_job: bool,
     pub(super) has_holds_and_replicas: bool,
     pub(super) has_format_2: bool,
+    pub(super) has_stored_findings: bool,
 }
 
 pub(super) struct World {
@@ -57,7 +63,13 @@ pub(super) struct World {
     pub(super) paused: Option<Writer>,
     pub(super) source: Source,
     pub(super) queue: Option<Queue>,
+    /// Milvus's API, if the configuration has its address.
+    pub(super) milvus: Option<FakeMilvus>,
+    pub(super) is_password_changed: bool,
+    pub(super) is_receiver_down: bool,
     pub(super) storage: Storage,
+    /// The folder of the replica, relative to that of the history.
+    pub(super) replica_dir: String,
     pub(super) saved_archive: Option<SavedArchive>,
     /// Which of two machines runs the commands: each has its own state directory.
     pub(super) machine: usize,
@@ -97,7 +109,12 @@ impl Ports {
     /// Claims ports until this process ends.
     pub(super) fn claim() -> Result<Self> {
         let agent = || anyhow::Ok(AgentPorts { agent: ports::free()?, console: ports::free()? });
-        Ok(Self { client: ports::free()?, peer: ports::free()?, agents: [agent()?, agent()?, agent()?] })
+        Ok(Self {
+            client: ports::free()?,
+            peer: ports::free()?,
+            milvus: ports::free()?,
+            agents: [agent()?, agent()?, agent()?],
+        })
     }
 }
 
@@ -115,7 +132,11 @@ impl World {
             paused: None,
             source: Source::new(shell.clone(), ports.client, ports.peer)?,
             queue: has_queue.then(|| Queue::start(&shell.dir.join("queue"))).transpose()?,
+            milvus: None,
+            is_password_changed: false,
+            is_receiver_down: false,
             storage,
+            replica_dir: "./replica".into(),
             saved_archive: None,
             machine: 0,
             agent_ports: ports.agents[0],
@@ -140,8 +161,9 @@ impl World {
             foreign_files: Vec::new(),
         };
 
-        world.shell.record(format!("mkdir bucket; printf {CONSOLE_TOKEN} > token; printf {PASSWORD} > password"));
+        world.shell.record(format!("mkdir bucket spool; printf {CONSOLE_TOKEN} > token; printf {PASSWORD} > password"));
         std::fs::create_dir(world.shell.dir.join("bucket"))?;
+        std::fs::create_dir(world.shell.dir.join("spool"))?;
         std::fs::write(world.shell.dir.join("token"), CONSOLE_TOKEN)?;
         std::fs::write(world.shell.dir.join("password"), PASSWORD)?;
         world.write_config()?;
@@ -150,6 +172,7 @@ impl World {
     }
 
     pub(super) fn execute(&mut self, step: Step) -> Result<()> {
+        // Long because it is a table.
         let choice = step.choice;
         if matches!(step.action, Action::Take | Action::KillTake | Action::StartTail | Action::StartAgent) {
             self.makes_packs = self.features.has_format_2 && choice % 5 >= 2;
@@ -213,7 +236,15 @@ impl World {
             Action::RollBackArchive => self.roll_back_archive(),
             Action::RebuildCatalog => self.rebuild_catalog(choice),
             Action::ChangeMachine => self.change_machine(),
-            Action::UseQueue | Action::UseS3 => Ok(()),
+            Action::PromoteReplica => self.promote_replica(choice),
+            Action::CompleteSetup => self.complete_setup(),
+            Action::ToggleReceiver => self.toggle_receiver(),
+            Action::TogglePassword => self.toggle_password(),
+            Action::FailJob => self.fail_job(choice),
+            Action::UseMilvus if self.features.has_stored_findings && self.milvus.is_none() => {
+                self.start_milvus().and_then(|()| self.write_config())
+            }
+            Action::UseQueue | Action::UseS3 | Action::UseMilvus => Ok(()),
         }
     }
 
@@ -228,16 +259,20 @@ impl World {
         let packs = if self.makes_packs { ", pack-from: 1" } else { "" };
         let queue = self.queue.as_ref().map(|_| format!(", queue: {{ type: rocksmq, path: {dir}/queue }}"));
         let queue = queue.unwrap_or_default();
+        let login =
+            format!(", address: \"127.0.0.1:{}\", user: root, password: !file {dir}/password", self.ports.milvus);
+        let login = if self.milvus.is_some() { login } else { String::new() };
+        let spool = if self.features.has_stored_findings { format!(", temp-dir: {dir}/spool") } else { String::new() };
         let archive = self.storage.settings();
         let machine = self.machine;
         let mut text = format!(
-            "source: {{ endpoints: [\"{endpoint}\"], user: root, password: !file {dir}/password }}
-milvus: {{ bucket: {dir}/bucket{packs}{queue} }}
+            "source: {{ endpoints: [\"{endpoint}\"], user: root, password: !file {dir}/password{spool} }}
+milvus: {{ bucket: {dir}/bucket{packs}{queue}{login} }}
 archive: {{ {archive} }}
 state: {dir}/state{machine}
 tail: {{ segment-age-ms: {segment_age_ms} }}
 {RETENTION}
-agent: {{ listen: \"127.0.0.1:{agent}\", healthy-lag-secs: 10, notify: [{{ command: [sh, -c, \"echo >> notices\"] }}],
+agent: {{ listen: \"127.0.0.1:{agent}\", healthy-lag-secs: 10, notify: [{{ command: [sh, -c, \"{RECEIVER}\"] }}],
   full: \"0 * * * *\", reconcile: never, verify: never, verify-data: never, expire: never{bucket_job} }}
 console: {{ listen: \"127.0.0.1:{console}\", admin-token: !file {dir}/token }}
 "

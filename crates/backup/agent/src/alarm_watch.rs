@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use eyrie_archive::config::{AgentSection, Config};
 use eyrie_archive::progress::Reporter;
-use eyrie_archive::state_file;
+use eyrie_catalog::assessment::AlarmKind;
 
-use crate::alarms::{AlarmKind, JobQueue, NoticeTracker, WaitingJob};
+use crate::alarms::{JobQueue, WaitingJob};
 use crate::clock::Now;
 use crate::notify::{Notifications, Severity};
 use crate::{AgentHandle, Job};
@@ -17,29 +16,28 @@ use crate::{AgentHandle, Job};
 /// Interval of the evaluation: short enough to see a backup that is restarted after two seconds.
 const EVALUATE_EVERY: Duration = Duration::from_millis(500);
 
-/// Turns alarms into notices. `config_word` is the configuration file, quoted for a shell, and `path` the file with the
-/// alarms that were notified.
+/// Turns alarms into notices.
 pub(crate) async fn watch(
     config: &Config,
-    config_word: &str,
-    path: &Path,
     agent: &AgentHandle,
     notices: &Notifications,
     reporter: &Reporter,
 ) -> Infallible {
-    let mut tracker: NoticeTracker = state_file::read(path);
     let mut waiting_since = BTreeMap::new();
+    let mut has_inherited = false;
     loop {
         tokio::time::sleep(EVALUATE_EVERY).await;
         let now = Now::read();
         let queue = describe_queue(agent, &config.agent, &mut waiting_since, now);
-        agent.status.note(|facts| facts.queue = queue);
-
-        let changes = tracker.update(&agent.status.health(), config_word, now.steady_ms);
-        if changes.is_empty() {
-            continue;
+        if !has_inherited && let Some(notified) = agent.status.list_inherited() {
+            notices.inherit(&notified);
+            has_inherited = true;
         }
-        for change in changes {
+        let undelivered = notices.find_undelivered(now.wall);
+        let notified = has_inherited.then(|| notices.list_notified());
+        agent.status.note(|facts| (facts.queue, facts.undelivered, facts.notified) = (queue, undelivered, notified));
+
+        for change in notices.follow(&agent.status.health(), now.steady_ms) {
             if change.severity != Severity::Info {
                 reporter.warn(format!("alarm {} began: {}", change.kind.name(), change.text));
             } else {
@@ -49,10 +47,6 @@ pub(crate) async fn watch(
                     agent.jobs.request(Job::Reconcile);
                 }
             }
-            notices.send(change.event, change.severity, change.text, Some((change.kind, change.subject)));
-        }
-        if let Err(why) = state_file::write(path, &tracker) {
-            reporter.warn(format!("{why}; notifications may be repeated after a restart"));
         }
     }
 }

@@ -81,6 +81,9 @@ impl Flushes {
     fn publish_trouble(&self, now_ms: u64) {
         let trouble = self.schedule.trouble(now_ms);
         let trouble = if self.is_encrypted { trouble.map(Trouble::without_names) } else { trouble };
-        self.status.note(|facts| facts.flush_trouble = trouble);
+        self.status.note(|facts| {
+            facts.has_had_flush_trouble |= trouble.is_some();
+            facts.flush_trouble = trouble;
+        });
     }
 }

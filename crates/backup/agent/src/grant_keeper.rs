@@ -188,7 +188,7 @@ impl Keeper<'_> {
                  access. Grant the privileges again; the agent's log lists them.",
                 swept.collection_id
             );
-            self.notices.send("grants-lost", Severity::Critical, text, None);
+            self.notices.send("grants-lost", Severity::Critical, text);
         }
     }
 

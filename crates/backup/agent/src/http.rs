@@ -3,15 +3,13 @@
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::State;
-use axum::http::{StatusCode, header};
+use axum::extract::{RawQuery, State};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use eyrie_basics::UnixMillis;
-use eyrie_catalog::assessment::Judge;
 use serde_json::Value;
 
-use crate::assessment::describe;
 use crate::clock::Now;
 use crate::status::Status;
 
@@ -19,8 +17,6 @@ use crate::status::Status;
 #[derive(Clone)]
 pub(crate) struct Pages {
     pub(crate) status: Arc<Status>,
-    /// The configuration file, quoted for a shell.
-    pub(crate) config_word: String,
     pub(crate) backup_id: String,
 }
 
@@ -34,28 +30,26 @@ pub(crate) fn router(pages: Pages) -> Router {
 }
 
 async fn metrics(State(pages): State<Pages>) -> Response {
+    pages.status.note_poll();
     let text = pages.status.metrics(UnixMillis::now());
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response()
 }
 
-/// Fails while the newest point in time cannot be restored, or an alarm is critical. Lists the alarms that cause notices, one on each line.
-async fn health(State(pages): State<Pages>) -> (StatusCode, String) {
-    let health = pages.status.health();
-    let alarms = health.alarms.iter().filter(|alarm| alarm.is_urgent());
-    let lines: Vec<String> =
-        alarms.map(|alarm| format!("{}: {}\n", alarm.level.name(), alarm.text(&pages.config_word))).collect();
-
-    match pages.status.now().trouble {
-        _ if health.is_healthy => (StatusCode::OK, format!("ok\n{}", lines.concat())),
-        Some(why) if lines.is_empty() => {
-            (StatusCode::SERVICE_UNAVAILABLE, eyrie_text::safe_text(&format!("this agent is on standby: {why}\n")))
-        }
-        None if lines.is_empty() => {
-            let findings = health.assessment.findings_for(Judge::Backup).map(|finding| describe(finding) + "\n");
-            (StatusCode::SERVICE_UNAVAILABLE, eyrie_text::safe_text(&findings.collect::<String>()))
-        }
-        _ => (StatusCode::SERVICE_UNAVAILABLE, lines.concat()),
+/// Fails exactly while `status` does, and lists the alarms, one on each line.
+async fn health(State(pages): State<Pages>, headers: HeaderMap) -> (StatusCode, String) {
+    // a probe of Kubernetes tells nobody
+    if !headers.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"kube-probe")) {
+        pages.status.note_poll();
     }
+    let health = pages.status.health();
+    if health.is_healthy {
+        return (StatusCode::OK, "ok\n".into());
+    }
+
+    let standby = pages.status.now().trouble.filter(|_| health.alarms.is_empty());
+    let standby = standby.map(|why| format!("this agent is on standby: {why}\n"));
+    let alarms = health.alarms.iter().map(|alarm| format!("{}: {}\n", alarm.level.name(), health.describe(alarm)));
+    (StatusCode::SERVICE_UNAVAILABLE, eyrie_text::safe_text(&alarms.chain(standby).collect::<String>()))
 }
 
 /// Succeeds if the tail is running.
@@ -67,7 +61,11 @@ async fn ready(State(pages): State<Pages>) -> (StatusCode, &'static str) {
     }
 }
 
-async fn status(State(pages): State<Pages>) -> Response {
+/// `status` and `check` say in the query that a script has run them.
+async fn status(State(pages): State<Pages>, RawQuery(query): RawQuery) -> Response {
+    if query.is_some_and(|query| query.strip_prefix("monitor=") == Some(&pages.backup_id)) {
+        pages.status.note_poll();
+    }
     let state = pages.status.now();
     let mut response = serde_json::to_value(&state).unwrap_or_default();
     response["backup_id"] = pages.backup_id.into();

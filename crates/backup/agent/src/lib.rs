@@ -48,6 +48,7 @@ mod notify;
 pub mod recovery;
 mod release_watch;
 mod replicas;
+mod report_keeper;
 mod run;
 mod status;
 mod supervisor;

@@ -8,10 +8,20 @@ pub(crate) const DAMAGED_BUCKET_RECHECK_MS: u64 = 5 * 60_000;
 pub(crate) const VERIFY_SLICE: Duration = Duration::from_secs(60);
 /// When a verification has held up the other jobs for this long, full snapshots are taken beside it.
 pub(crate) const SNAPSHOT_WAIT_MAX: Duration = Duration::from_secs(120);
-/// Pending notifications; further ones are dropped.
-pub(crate) const NOTICES_WAITING: usize = 64;
-/// Attempts to deliver a notification.
-pub(crate) const NOTICE_ATTEMPTS: u32 = 3;
+/// The notifications that wait for one receiver: about 100 KB in the state directory.
+pub(crate) const NOTICES_WAITING_MAX: usize = 200;
+/// The longest pause between two attempts to deliver a notification or a heartbeat.
+pub(crate) const NOTICE_RETRY_MAX: Duration = Duration::from_secs(15);
+/// A notification that has waited this long is a finding. A restart of its receiver takes less.
+pub(crate) const NOTICE_OVERDUE_MS: u64 = 5 * 60_000;
+/// Pause between two heartbeats.
+pub(crate) const HEARTBEAT_EVERY: Duration = Duration::from_secs(60);
+/// Time for the last record of an agent that is stopped. Containers get ten seconds to end.
+pub(crate) const LAST_REPORT_LIMIT: Duration = Duration::from_secs(2);
+/// The agent runs a drill by itself when no restore has been tested for this long. `init` runs its own before.
+pub(crate) const UNTESTED_WAIT: Duration = Duration::from_mins(10);
+/// Pause before it does so again.
+pub(crate) const UNTESTED_RETRY_AFTER: Duration = Duration::from_hours(6);
 /// Time limit of one attempt.
 pub(crate) const NOTICE_LIMIT: Duration = Duration::from_secs(20);
 /// Source messages whose time is stored until they are archived; beyond this, the lag is that of the oldest.

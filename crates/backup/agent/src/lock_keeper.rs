@@ -3,6 +3,7 @@
 //! The job `reconcile` extends it too, and raises an alarm if it fails. But it needs a running backup, and locks matter
 //! most when an archive is the only copy.
 
+use eyrie_catalog::assessment::{Check, Finding};
 use std::convert::Infallible;
 
 use eyrie_archive::config::Config;
@@ -43,10 +44,10 @@ pub(crate) async fn keep_locks(config: &Config, status: &Status, reporter: &Repo
 /// Finds out whether the server applies locks, and notes that for the alarms. A copy that fails has another alarm.
 async fn test(replica: Option<&str>, copy: &BucketConfig, status: &Status) -> Option<LockEvidence> {
     let evidence = Bucket::open(copy).ok()?.test_lock().await.ok()?;
-    status.note(|facts| {
-        facts.lock_faults.retain(|fault| fault.replica.as_deref() != replica);
-        facts.lock_faults.extend(judge_lock(evidence.clone(), replica));
-    });
+    status.observe(
+        Check::Lock(replica.map(str::to_owned)),
+        judge_lock(evidence.clone(), replica).map(Finding::NotLocked),
+    );
     Some(evidence)
 }
 

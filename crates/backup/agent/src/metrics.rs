@@ -1,13 +1,14 @@
 //! Prometheus metrics of the agent. Dashboards and alerts depend on the names.
 
+use eyrie_basics::UnixMillis;
 use eyrie_catalog::Completeness;
-use eyrie_catalog::assessment::{Answer, Answers};
+use eyrie_catalog::assessment::{AlarmKind, Answer, Judge};
 use eyrie_catalog::record::Drilled;
 use eyrie_text::build;
 use prometheus::{Gauge, GaugeVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
 use strum::VariantArray;
 
-use crate::alarms::{AlarmKind, Facts, Health, ReplicaStatus};
+use crate::alarms::{Facts, Health, ReplicaStatus};
 use crate::job_history::{JobResult, JobState};
 use crate::jobs::Job;
 
@@ -79,6 +80,7 @@ impl Metrics {
         metric!(IntGaugeVec, "build_info", "1 for the version and commit of Eyrie", "version", "commit")
             .with_label_values(&[build::VERSION, build::commit()])
             .set(1);
+        metric!(IntGauge, "start_timestamp_seconds", "When the agent started").set(UnixMillis::now().0 / 1000);
         let metrics = Self {
             up: metric!(IntGauge, "up", "1 while continuous backup is running"),
             healthy: metric!(IntGauge, "healthy", "1 while /healthz succeeds"),
@@ -151,15 +153,15 @@ impl Metrics {
         let health = Health::of(facts);
         self.healthy.set(health.is_healthy.into());
         self.damaged.set(i64::try_from(health.damaged_files).unwrap_or(i64::MAX));
-        let Answers { restore, history, milvus } = health.answers;
-        for (question, present) in [("restore", restore), ("history", history), ("milvus", milvus)] {
+        for question in Judge::Status.questions() {
+            let present = health.answers.get(*question);
             for answer in [Answer::Yes, Answer::Unknown, Answer::No] {
-                self.answers.with_label_values(&[question, answer.name()]).set((answer == present).into());
+                self.answers.with_label_values(&[question.into(), answer.name()]).set((answer == present).into());
             }
         }
         for &kind in AlarmKind::VARIANTS {
             let is_active = health.alarms.iter().any(|alarm| alarm.kind == kind);
-            self.alarms.with_label_values(&[kind.name().as_str(), kind.level().name()]).set(is_active.into());
+            self.alarms.with_label_values(&[kind.name(), kind.level().name()]).set(is_active.into());
         }
 
         for (of, millis) in [("rows", health.rows_rpo_ms), ("metadata", health.metadata_rpo_ms)] {

@@ -2,6 +2,7 @@
 //!
 //! Milvus may know them by other names than the agent, so its settings are compared with their own earlier values.
 
+use eyrie_catalog::assessment::{Check, Finding};
 use std::convert::Infallible;
 use std::path::PathBuf;
 
@@ -146,7 +147,10 @@ pub(crate) async fn watch(config: &Config, status: &Status, reporter: &Reporter)
             is_elsewhere.then(|| "Milvus is running, but has no session in the etcd that the agent backs up".to_owned())
         });
 
-        status.note(|facts| facts.milvus_move.clone_from(&moved));
+        // The first round cannot confirm a missing session, and so cannot show that a stored finding has ended.
+        if moved.is_some() || !has_no_session {
+            status.observe(Check::Locations, moved.clone().map(Finding::MilvusMoved));
+        }
         followed.moved = moved.map(|how| (how, UnixMillis::now()));
         if followed != stored {
             stored = followed.clone();

@@ -2,6 +2,7 @@
 //!
 //! The writer can't do this: it has the catalog in memory, and does not notice if the bucket loses it.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -9,7 +10,7 @@ use std::time::{Duration, Instant};
 use eyrie_archive::config::Config;
 use eyrie_archive::damage::FROZEN;
 use eyrie_archive::{Archive, Error, ErrorKind, Result, threads};
-use eyrie_catalog::assessment::{DamagedFiles, EvidenceDepth};
+use eyrie_catalog::assessment::{Check, DamagedFiles, EvidenceDepth, Finding};
 use eyrie_catalog::{Catalog, Reading, Seq, names};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
@@ -19,7 +20,7 @@ use futures::{StreamExt, TryStreamExt};
 use tokio::sync::{Notify, watch};
 
 use crate::alarms::{ArchiveSummary, CriticalFinding, Phase, SourceReport};
-use crate::assessment::Examination;
+use crate::assessment::{Examination, examine_milvus};
 use crate::status::Status;
 
 /// Interval at which new records are read for a console.
@@ -34,7 +35,7 @@ const SAMPLED_RECORDS: u64 = 100;
 const REREAD_EVERY: Duration = Duration::from_secs(60);
 /// Time after which an archive that does not respond counts as unreachable.
 const RESPONSE_LIMIT: Duration = Duration::from_secs(10);
-/// Pause between checks of the cluster. Each one logs in, and reads the members' metrics.
+/// Pause between checks of the cluster, and of Milvus. Each one logs in.
 const CHECK_PAUSE: Duration = Duration::from_secs(8);
 /// Pause before a new finding is checked again. Findings of an election do not last this long.
 const CONFIRM_PAUSE: Duration = Duration::from_secs(2);
@@ -67,10 +68,10 @@ impl Monitor {
     ///
     /// # Errors
     /// The archive's settings are invalid, or no thread can be started.
-    pub fn without_agent(config: &Config, check: SourceCheck) -> Result<Self> {
+    pub fn without_agent(config: &Config, file: &Path, check: SourceCheck) -> Result<Self> {
         let mut config = config.clone();
         config.console.enabled = true;
-        Self::start(&config, Status::new(&config, Phase::Absent), check)
+        Self::start(&config, Status::new(&config, file, Phase::Absent), check)
     }
 
     pub(crate) fn start(config: &Config, status: Status, check: SourceCheck) -> Result<Self> {
@@ -86,7 +87,7 @@ impl Monitor {
             archive: Archive::open(config, &Identities::default())?,
             read_at: None,
             probed_at: Instant::now(),
-            sampled_at: Instant::now(),
+            sampled_at: None,
             samples: 0,
             missing: None,
             unusable: None,
@@ -95,7 +96,12 @@ impl Monitor {
         let no_thread = |cause: std::io::Error| Error::new(ErrorKind::Internal, cause.to_string()).caused_by(cause);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(no_thread)?;
         let status = monitor.status.clone();
-        let observe = move || runtime.block_on(async { tokio::join!(follower.run(), check_source(&check, &status)) });
+        let config = config.clone();
+        let observe = move || {
+            runtime.block_on(async {
+                tokio::join!(follower.run(), check_source(&check, &status), check_milvus(&config, &status))
+            })
+        };
         threads::configure("monitor").spawn(observe).map_err(no_thread)?;
         Ok(monitor)
     }
@@ -127,7 +133,7 @@ struct ArchiveFollower {
     probed_at: Instant,
     /// The newest full snapshot, if it does not exist.
     missing: Option<DamagedFiles>,
-    sampled_at: Instant,
+    sampled_at: Option<Instant>,
     samples: u64,
     /// What the last sample has found.
     unusable: Option<DamagedFiles>,
@@ -180,7 +186,8 @@ impl ArchiveFollower {
         self.probe_snapshot(&reading.catalog).await?;
 
         // after a finding, a repair is to be seen soon
-        if self.sampled_at.elapsed() >= SAMPLE_EVERY / if self.unusable.is_some() { 4 } else { 1 } {
+        let pause = SAMPLE_EVERY / if self.unusable.is_some() { 4 } else { 1 };
+        if self.sampled_at.is_none_or(|at| at.elapsed() >= pause) {
             self.probe_sample(&reading.catalog).await?;
             if reading.damage.is_empty() && self.lacks_records(&reading.catalog).await? {
                 return self.read().await.map(Some);
@@ -201,7 +208,7 @@ impl ArchiveFollower {
 
     async fn probe_sample(&mut self, catalog: &Catalog) -> Result<()> {
         self.unusable = self.archive.probe(catalog).await?;
-        self.sampled_at = Instant::now();
+        self.sampled_at = Some(Instant::now());
         Ok(())
     }
 
@@ -269,6 +276,7 @@ impl ArchiveFollower {
         let summary = newer.as_ref().map(ArchiveSummary::of);
         let missing = self.missing.clone().or(self.unusable.clone());
         self.monitor.status.set_archive(summary, failure, missing);
+        self.monitor.status.note(|facts| facts.has_sampled = self.sampled_at.is_some());
         self.monitor.archive.send_if_modified(|known| {
             let has_changed =
                 newer.is_some() || known.failure.as_ref().map(Error::what) != error.as_ref().map(Error::what);
@@ -287,15 +295,33 @@ fn report_no_response(monitor: &Monitor) {
 
 /// Reports the findings that two checks in a row have.
 async fn check_source(check: &SourceCheck, status: &Status) {
-    let mut earlier: Vec<CriticalFinding> = Vec::new();
+    let mut earlier: Option<Vec<CriticalFinding>> = None;
     loop {
         let mut report = check().await;
         let found = report.findings.clone();
-        report.findings.retain(|new| earlier.iter().any(|old| old.kind == new.kind && old.about == new.about));
+        report
+            .findings
+            .retain(|new| earlier.iter().flatten().any(|old| old.kind == new.kind && old.about == new.about));
 
         let is_settled = report.findings.len() == found.len() && report.unreachable.is_none();
-        earlier = found;
+        report.is_settled = is_settled || earlier.is_some();
+        earlier = Some(found);
         status.note(|facts| facts.source = Some(report));
+        tokio::time::sleep(if is_settled { CHECK_PAUSE } else { CONFIRM_PAUSE }).await;
+    }
+}
+
+/// Reports what two requests to Milvus in a row have found.
+async fn check_milvus(config: &Config, status: &Status) {
+    let mut earlier = None;
+    loop {
+        let found = examine_milvus(config).await;
+        let kind = found.as_ref().map(Finding::kind);
+        let is_settled = kind.is_none() || kind == earlier;
+        earlier = kind;
+        if is_settled {
+            status.observe(Check::Milvus, found);
+        }
         tokio::time::sleep(if is_settled { CHECK_PAUSE } else { CONFIRM_PAUSE }).await;
     }
 }

@@ -3,6 +3,7 @@
 //!
 //! The drill's record has its release, so an upgrade is also found if no agent was running then.
 
+use eyrie_catalog::assessment::Check;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::path::PathBuf;
@@ -44,13 +45,16 @@ pub(crate) async fn watch(config: &Config, monitor: &Monitor, reporter: &Reporte
         let Some(reading) = monitor.archive().borrow().reading.clone() else { continue };
         let releases = MilvusReleases::read(config, &reading.catalog).await;
         monitor.status.set_releases(releases.clone());
+        if !releases.names.is_empty() {
+            monitor.status.observe(Check::Release, releases.find_untested(&reading.catalog));
+        }
         // the advice for a doubt ends with a drill
         let occasion = (releases.clone(), find_last_drill(&reading.catalog).map(|drill| drill.seq));
         if last_read.as_ref().is_none_or(|(at, then)| *then != occasion || at.elapsed() >= DOUBT_CHECK_EVERY) {
             let obstacles = find_obstacles(config, &reading.catalog).await;
             // a store that fails ends no doubt
             if obstacles.is_complete || !obstacles.findings.is_empty() {
-                monitor.status.set_doubts(obstacles.findings);
+                monitor.status.observe(Check::Keys, obstacles.findings);
             }
             last_read = Some((Instant::now(), occasion));
         }

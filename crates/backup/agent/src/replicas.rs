@@ -225,10 +225,7 @@ impl ReplicaKeeper {
         if let Some(why) = &failure {
             self.reporter.warn(format!("replica {}: {} failed: {why}", self.section.name, job.name()));
         }
-        self.update(|facts| {
-            facts.failed_jobs.remove(&job);
-            facts.failed_jobs.extend(failure.map(|why| (job, why)));
-        });
+        self.update(|facts| _ = facts.jobs.insert(job, failure));
     }
 
     async fn run_job(&self, job: Job, copier: &Mutex<Copier>, memory: &mut JobMemory) -> Result<(), AgentError> {

@@ -4,7 +4,8 @@
 //! tail (the only writer) ◀── TailHandle ── jobs, one at a time: full, verify, expire, drill, bucket and others
 //!      │                            └── flushes ─▶ Milvus
 //!      └── Event ─▶ Status ─▶ alarms ─▶ /metrics, /healthz, /status, console
-//! archive, cluster ─▶ Monitor ─┘   └──▶ alarm_watch ─▶ Notifications ─▶ webhook, command
+//! archive, cluster ─▶ Monitor ─┘   ├──▶ alarm_watch ─▶ Notifications ─▶ webhook, command
+//!                                  └──▶ report_keeper ─▶ tail ─▶ archive
 //! ```
 //! A failed tail is restarted after a pause, without a limit on attempts; secrets are read again each time.
 //! The tail's `retry_policy.rs` decides which failures end the agent.
@@ -33,7 +34,7 @@ use crate::http::{self, Pages};
 use crate::job_history::JobHistory;
 use crate::jobs::Job;
 use crate::monitor::{Monitor, SourceCheck};
-use crate::notify::{Notifications, Severity};
+use crate::notify::{Notifications, Severity, heartbeat};
 use crate::status::Status;
 use crate::supervisor::Supervisor;
 use crate::{alarm_watch, backlog, grant_keeper, lock_keeper, milvus_watch, release_watch, replicas};
@@ -55,8 +56,6 @@ pub struct StartOptions {
 /// An agent that is ready to run.
 pub struct Agent {
     config: Config,
-    /// The configuration file, quoted for a shell.
-    config_word: String,
     options: StartOptions,
     archive: Bucket,
     listener: Listener,
@@ -96,15 +95,14 @@ impl Agent {
         })?;
 
         let history = JobHistory::open(state_file::path(&config, "agent", &archive), UnixMillis::now());
-        let status = Status::new(&config, Phase::Starting);
+        let status = Status::new(&config, file, Phase::Starting);
         Job::ALL.into_iter().for_each(|job| status.set_job(job, history.state(job)));
+        status.note(|facts| facts.inherited_runs = Job::ALL.map(|job| (job, history.state(job).last_run_ms)).into());
         status.locked(history.locked_files());
 
         let monitor = Monitor::start(&config, status, check)?;
         let handle = AgentHandle { status: monitor.status.clone(), jobs: JobControl::default(), monitor };
-        let file = std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
-        let config_word = eyrie_text::shell_word(file.as_os_str().as_encoded_bytes());
-        Ok(Self { config, config_word, options, archive, listener, history, handle })
+        Ok(Self { config, options, archive, listener, history, handle })
     }
 
     pub fn handle(&self) -> AgentHandle {
@@ -127,16 +125,22 @@ impl Agent {
 
     #[boxed(?Send)]
     async fn run_until(self, ready: Box<dyn Fn() + Send + Sync>, reporter: Reporter, stopped: Stopped) -> Result<()> {
-        let Self { config, config_word, options, archive, listener, history, handle: agent } = self;
+        let Self { config, options, archive, listener, history, handle: agent } = self;
         replicas::start(&config, &agent.status, &reporter, &stopped)?;
         let backup_id = identify_backup(&config);
-        let pages = Pages { status: agent.status.clone(), config_word: config_word.clone(), backup_id };
+        let pages = Pages { status: agent.status.clone(), backup_id };
         let server = tokio::spawn(serve_http(listener, http::router(pages)));
 
         let reporter = observing(reporter, agent.clone(), ready);
-        let (notices, delivered) =
-            Notifications::begin(&config.agent.notify, archive.to_string(), &agent.status, &reporter);
-        let notified = state_file::path(&config, "alarms", &archive);
+        let outbox = state_file::path(&config, "alarms", &archive);
+        let notices = Notifications::open(
+            &config.agent.notify,
+            outbox,
+            archive.to_string(),
+            agent.status.clone(),
+            reporter.clone(),
+        );
+        let delivery = tokio::spawn(notices.clone().deliver());
         let reporter = notifying(reporter, notices.clone());
         let supervisor = Supervisor {
             config: config.clone(),
@@ -149,17 +153,22 @@ impl Agent {
         };
         let outcome = tokio::select! {
             outcome = supervisor.run(history) => outcome,
-            never = alarm_watch::watch(&config, &config_word, &notified, &agent, &notices, &reporter) => match never {},
+            never = alarm_watch::watch(&config, &agent, &notices, &reporter) => match never {},
+            never = heartbeat::keep(&config.agent, &agent.status, &reporter) => match never {},
             never = milvus_watch::watch(&config, &agent.status, &reporter) => match never {},
             never = backlog::keep_note(&config, &agent.status) => match never {},
             never = lock_keeper::keep_locks(&config, &agent.status, &reporter) => match never {},
             never = release_watch::watch(&config, &agent.monitor, &reporter) => match never {},
             never = grant_keeper::keep_grants(&config, &agent.monitor, &notices, &reporter) => match never {},
         };
-        drop(notices);
+        if outcome.is_ok() && agent.status.keeps_replicas() {
+            let text = "The agent was stopped. Nothing is backed up until it is started again.";
+            notices.send_stop("agent-stopped", Severity::Warning, text.into());
+        }
 
         server.abort();
-        let _ = tokio::time::timeout(LAST_NOTICES_LIMIT, delivered).await;
+        let _ = tokio::time::timeout(LAST_NOTICES_LIMIT, notices.wait_until_delivered()).await;
+        delivery.abort();
         outcome
     }
 }
@@ -182,9 +191,9 @@ fn observing(reporter: Reporter, agent: AgentHandle, ready: impl Fn() + Send + S
 fn notifying(reporter: Reporter, notices: Notifications) -> Reporter {
     Reporter::new(move |event| {
         if let Event::Failed { what: "history", message } = &event {
-            notices.send("history-broke", Severity::Critical, message.clone(), None);
+            notices.send("history-broke", Severity::Critical, message.clone());
         } else if let Event::Restored { message } = &event {
-            notices.send("source-restored", Severity::Info, message.clone(), None);
+            notices.send("source-restored", Severity::Info, message.clone());
         }
         reporter.report(event);
     })

@@ -1,6 +1,7 @@
 //! Restarts the tail after failures, and runs the scheduled jobs beside it.
 
 use std::convert::Infallible;
+use std::pin::pin;
 use std::time::Duration;
 
 use eyrie_archive::config::Config;
@@ -14,6 +15,7 @@ use eyrie_capture::tail::retry_policy::RetryPolicy;
 use eyrie_capture::tail::run::Until;
 use eyrie_milvus_logical::scheduled::ScheduledRun;
 use futures::FutureExt;
+use futures::future::BoxFuture;
 
 use crate::alarms::Phase;
 use crate::assessment::name_releases;
@@ -24,7 +26,7 @@ use crate::jobs::{self, Job, JobMemory, JobReport};
 use crate::limits::{SCHEDULE_TICK, SNAPSHOT_WAIT_MAX, STANDBY_EVERY};
 use crate::notify::{Notifications, Severity};
 use crate::run::Stopped;
-use crate::{AgentHandle, StartOptions, lost_records};
+use crate::{AgentHandle, StartOptions, lost_records, report_keeper};
 
 /// The agent's main task.
 pub(crate) struct Supervisor {
@@ -82,7 +84,9 @@ impl Supervisor {
             ErrorKind::WriterActive => Error::new(ErrorKind::TakenOver, error.what()).caused_by(error),
             _ => error,
         };
-        self.notices.send("agent-ended", Severity::Critical, error.to_string(), None);
+        // a successor that runs already would never send the end
+        let send = if error.kind == ErrorKind::TakenOver { Notifications::send } else { Notifications::send_stop };
+        send(&self.notices, "agent-ended", Severity::Critical, error.to_string());
         error
     }
 
@@ -105,7 +109,16 @@ impl Supervisor {
         options.accept_damage = accepts_damage || self.options.accept_damage && !options.must_exist;
 
         let (handle, mut commands) = commands::channel();
-        let mut stop = self.stopped.clone().boxed();
+        let mut stop = self.stop_after_report(handle.clone());
+        // no report may follow the last one
+        let keep_report = async {
+            futures::future::select(
+                self.stopped.clone(),
+                pin!(report_keeper::keep(&self.config, &self.agent, &handle)),
+            )
+            .await;
+            std::future::pending::<Infallible>().await
+        };
         let tail = backup.run_with(Until::Stopped, &options, Some(&mut commands), &mut stop);
         tokio::select! {
             ended = tail => ended.map(drop),
@@ -114,7 +127,15 @@ impl Supervisor {
             }
             never = self.run_jobs(&backup, &handle, history) => match never {},
             never = Flushes::run(flushes, &handle) => match never {},
+            never = keep_report => match never {},
         }
+    }
+
+    /// The signal that ends the tail.
+    fn stop_after_report(&self, handle: TailHandle) -> BoxFuture<'static, ()> {
+        let config = self.config.clone();
+        let agent = self.agent.clone();
+        self.stopped.clone().then(async move |()| report_keeper::report_end(&config, &agent, &handle).await).boxed()
     }
 
     async fn run_jobs(&self, backup: &BackupJob, handle: &TailHandle, history: &mut JobHistory) -> Infallible {
@@ -273,11 +294,7 @@ impl Supervisor {
     /// Notifies the results of a job that no alarm reports.
     fn notify_without_alarm(&self, job: Job, before: &JobState, after: &JobState) {
         let has_alarm = job.raises_alarm(!job.when(&self.config.agent).is_never());
-        let was_notified = match before.result {
-            JobResult::Failed => !has_alarm,
-            JobResult::Damaged => job == Job::Logical,
-            _ => false,
-        };
+        let was_notified = before.result == JobResult::Failed && !has_alarm;
         if after.result == JobResult::Failed && !has_alarm {
             let message = format!("the job {} failed: {}", job.name(), after.detail.as_deref().unwrap_or_default());
             self.notices.send_of_job("job-failed", Severity::Warning, message, job.name());
@@ -290,7 +307,7 @@ impl Supervisor {
     /// Reports a problem as a warning and as a notification.
     fn warn(&self, event: &'static str, severity: Severity, message: String) {
         self.reporter.warn(message.clone());
-        self.notices.send(event, severity, message, None);
+        self.notices.send(event, severity, message);
     }
 
     fn report_job(&self, job: Job, report: &JobReport) {
@@ -310,6 +327,8 @@ impl Supervisor {
                 let drill = format!("restore drill of revision {}", drilled.revision);
                 if drilled.ok && drilled.has_doubt() {
                     self.reporter.warn(format!("{drill} has copied everything, but {}", drilled.detail));
+                } else if drilled.scope.as_ref().is_some_and(|scope| scope.is_uncompared) {
+                    self.reporter.warn(format!("{drill} has compared no rows: {}", drilled.detail));
                 } else if drilled.ok {
                     self.reporter.info(format!(
                         "{drill} succeeded: {}; a restore would lose {rpo:.1} s of metadata changes (RPO); it \
@@ -358,7 +377,7 @@ impl Supervisor {
         }
         if !run.failed.is_empty() {
             let message = format!("logical backup {} is incomplete: {}", run.name, run.failed.join("; "));
-            self.warn("logical-incomplete", Severity::Warning, message);
+            self.reporter.warn(message);
         }
     }
 

@@ -1,7 +1,7 @@
 //! Whether a backup writes the archive now, and how a reader asks it for a new mark of the row log.
 
 use eyrie_catalog::limits::FORMAT;
-use eyrie_catalog::{Catalog, UnixMillis};
+use eyrie_catalog::{Catalog, UnixMillis, WriterId};
 use eyrie_object_storage::ids;
 
 use super::Archive;
@@ -29,7 +29,17 @@ pub fn is_renewal(file: &str) -> bool {
 
 /// Whether an agent or a `tail` writes the archive, so that `take` would be refused.
 pub fn is_backup_running(catalog: &Catalog) -> bool {
-    is_active(catalog) && !is_guest(catalog.writer())
+    is_writing(catalog.writer(), catalog.head_at_ms())
+}
+
+/// Like [`is_backup_running`], by the writer and the time of the catalog's last record.
+pub fn is_writing(writer: &WriterId, written_at: UnixMillis) -> bool {
+    is_recent(written_at) && !is_dead(writer) && !is_guest(writer)
+}
+
+/// Whether a writer ran on this machine, and its process is gone.
+pub fn has_ended(writer: &WriterId) -> bool {
+    is_dead(writer)
 }
 
 /// The refusal to write beside a backup that runs on an archive of an earlier format. That backup is of an earlier
@@ -46,5 +56,9 @@ pub fn refuse_migration(catalog: &Catalog) -> Error {
 
 /// Whether the archive's writer has written recently, and is not known to have ended.
 pub fn is_active(catalog: &Catalog) -> bool {
-    u128::from(UnixMillis::now().since(catalog.head_at_ms())) < WRITER_QUIET.as_millis() && !is_dead(catalog.writer())
+    is_recent(catalog.head_at_ms()) && !is_dead(catalog.writer())
+}
+
+fn is_recent(written_at: UnixMillis) -> bool {
+    u128::from(UnixMillis::now().since(written_at)) < WRITER_QUIET.as_millis()
 }

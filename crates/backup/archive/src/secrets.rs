@@ -81,6 +81,7 @@ pub fn list_secrets<'a>(config: &'a mut Config) -> Vec<SecretSlot<'a>> {
     for (index, target) in agent.notify.iter_mut().enumerate() {
         add(&format!("notify-{}", index + 1), &format!("URL of webhook {}", index + 1), target.webhook_from.as_mut());
     }
+    add("heartbeat", "URL of the heartbeat", agent.heartbeat_from.as_mut());
     add("identity", "private key for drills", agent.drill_identity.as_mut());
     add("console-identity", "private key for the console", console.identity.as_mut());
     add("console-read-token", "read token of the console", console.read_token.as_mut());

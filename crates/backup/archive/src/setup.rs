@@ -279,6 +279,7 @@ pub fn without_secrets(mut config: Config) -> Config {
     }
 
     config.agent.notify.retain(|target| target.webhook_from.is_some());
+    config.agent.heartbeat = None;
     config.agent.drill_command = None;
     config
 }

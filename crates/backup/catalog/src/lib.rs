@@ -11,6 +11,7 @@
 //! are specified in docs/dev/format/archive.md.
 
 pub mod assessment;
+pub mod audit;
 pub mod catalog;
 pub mod codec;
 pub mod default_restore;

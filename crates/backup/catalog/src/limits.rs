@@ -3,7 +3,7 @@
 use crate::ids::LivedMillis;
 
 /// The format of an archive that this version writes, and the newest one that it reads.
-pub const FORMAT: u32 = 3;
+pub const FORMAT: u32 = 4;
 
 /// The same for index files.
 pub const INDEX_FORMAT: u32 = 3;
@@ -143,3 +143,8 @@ pub const PLANNED_COPIES_LISTED_MAX: usize = 10_000;
 /// A gap in Milvus's queue is an open finding for this long, unless it is acknowledged earlier. Later, a rollback to the
 /// gap would lose more than it restores.
 pub const QUEUE_GAP_OPEN_MS: u64 = 24 * 3600 * 1000;
+
+/// The days whose worst loss the audit has: a year, and the time to write its report.
+pub const AUDITED_DAYS_MAX: usize = 400;
+/// The drills in the audit: two a day for that period. Every checkpoint has them, with about 80 bytes each.
+pub const AUDITED_DRILLS_MAX: usize = 800;

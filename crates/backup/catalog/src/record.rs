@@ -5,6 +5,7 @@
 //! fields, but never changes or reuses one.
 
 mod copied;
+mod findings;
 mod history;
 mod hole_cause;
 mod inline;
@@ -16,6 +17,7 @@ mod write_check;
 use serde::{Deserialize, Serialize};
 
 pub use self::copied::{Commit, Copied, CopiedItem, Position};
+pub use self::findings::{Accepted, Notified, Reported};
 pub use self::history::{HistoryClosed, HistorySummary};
 pub(crate) use self::hole_cause::NOT_IN_REPLICA;
 pub use self::hole_cause::{EXISTS_CAUSE, HoleCause, INDEX_FILE_LOST};
@@ -56,6 +58,9 @@ pub struct Record {
     pub writer: WriterId,
     /// Time of writing, by the writer's clock.
     pub at_ms: UnixMillis,
+    /// The period of writes that a restore would have lost just before this record, if that is the longest of its day so far.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub loss_secs: Option<u64>,
     /// The event.
     pub what: RecordBody,
 }
@@ -138,8 +143,12 @@ pub enum RecordBody {
     SegmentFault(SegmentFault),
     /// A check whether Milvus has unflushed writes has begun, or has a result.
     WriteCheck(WriteCheck),
-    /// The user has accepted the open findings that can be acknowledged, or a standing risk.
+    /// The user has accepted the open findings that can be acknowledged.
     Acknowledged(Acknowledged),
+    /// The user has accepted standing risks.
+    Accepted(Accepted),
+    /// The agent's findings have changed.
+    Reported(Reported),
 }
 
 /// A complete file of the archive.

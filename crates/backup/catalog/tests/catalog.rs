@@ -238,7 +238,7 @@ fn a_newer_version_is_refused_with_a_message() {
     let mut archive = Archive::open();
     archive.full(10);
     let text = String::from_utf8(archive.files["catalog/000000000002.json"].clone()).unwrap();
-    for (old, new) in [("\"full_taken\"", "\"full_folded\""), ("{\"v\":3,", "{\"v\":4,")] {
+    for (old, new) in [("\"full_taken\"", "\"full_folded\""), ("{\"v\":4,", "{\"v\":5,")] {
         assert!(text.contains(old), "{text}");
         archive.put_reframed(2, &text.replace(old, new));
         let error = archive.load(None).unwrap_err();
@@ -246,7 +246,7 @@ fn a_newer_version_is_refused_with_a_message() {
         assert_says!(error, "newer_version");
     }
     // Unknown fields are ignored.
-    archive.put_reframed(2, &text.replace("{\"v\":3,", "{\"v\":3,\"mood\":\"fine\","));
+    archive.put_reframed(2, &text.replace("{\"v\":4,", "{\"v\":4,\"mood\":\"fine\","));
     assert_eq!(archive.load(None).unwrap().damage, []);
 }
 

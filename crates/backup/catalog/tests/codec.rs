@@ -289,6 +289,7 @@ fn record() -> impl Strategy<Value = Record> {
     let what = prop_oneof![beginnings(), tails(), objects(), endings()];
     (any::<(u64, u32, i64)>(), option::of(sha()), option::of(link), what).prop_map(
         |((seq, line, at), prev, checkpoint, what)| Record {
+            loss_secs: None,
             v: 1,
             seq: Seq(seq),
             prev,
@@ -439,6 +440,7 @@ fn kit_record() -> Record {
     let at = (UnixMillis(1_795_346_414_100), UnixMillis(1_795_346_415_090));
     let segment = common::segment(TimelineId(1), 4712, 4800, at, "k3v9");
     Record {
+        loss_secs: None,
         v: 1,
         seq: Seq(3),
         prev: Some(hash("before")),

@@ -1,8 +1,10 @@
 //! The banner: the worst alarm, or what is protected if there is none. No I/O.
 
-use eyrie_agent::alarms::{Alarm, Health, unflushed_collections};
+use eyrie_agent::alarms::{Health, unflushed_collections};
+use eyrie_agent::assessment::ShownFinding;
 use eyrie_archive::wording::{duration, duration_at_least, plural};
 use eyrie_catalog::Catalog;
+use eyrie_catalog::assessment::Question;
 use eyrie_catalog::limits::ROWS_CURRENT_MS;
 use eyrie_catalog::rows::RowVerdict;
 use serde::Serialize;
@@ -22,18 +24,36 @@ pub(crate) struct Banner {
 }
 
 impl Banner {
-    pub(crate) fn of_alarm(alarm: &Alarm) -> Self {
+    pub(crate) fn of_alarm(alarm: &ShownFinding) -> Self {
         Self {
             level: alarm.level.name(),
-            state: alarm.kind.name(),
-            sentence: alarm.sentence.clone(),
-            advice: Some(alarm.advice.clone()),
-            command: alarm.command,
+            state: alarm.kind.name().into(),
+            sentence: alarm.to_sentence(),
+            advice: Some(format!("Next: {}.", alarm.next)),
+            command: None,
         }
     }
 
-    /// The banner while there is no alarm.
-    pub(crate) fn without_alarm(health: &Health, ranges: &[Range], now_ms: i64, has_drill: bool) -> Self {
+    /// An untested restore or a standing risk does not hide what can be restored.
+    pub(crate) fn of_health(
+        health: &Health,
+        ranges: &[Range],
+        now_ms: i64,
+        has_drill: bool,
+        catalog: Option<&Catalog>,
+    ) -> Self {
+        let mut banner = match health.alarms.first() {
+            None => Self::without_alarm(health, has_drill),
+            Some(first) => Self { sentence: health.explain(first), ..Self::of_alarm(first) },
+        };
+        if health.alarms.iter().any(|alarm| alarm.question != Question::Risks) {
+            return banner;
+        }
+        banner.sentence += &format!(" {}", reach(ranges, now_ms, health.metadata_rpo_ms.unwrap_or_default()));
+        catalog.into_iter().fold(banner, |banner, catalog| banner.with_row_log(catalog, now_ms))
+    }
+
+    fn without_alarm(health: &Health, has_drill: bool) -> Self {
         let unflushed = health.protection.as_ref().map(|known| &known.unflushed[..]).unwrap_or_default();
         let queue = health.protection.as_ref().and_then(|known| known.describe_queue());
         let (state, summary) = if !unflushed.is_empty() {
@@ -56,14 +76,19 @@ impl Banner {
             ("protected", "Everything is protected.".into())
         };
 
-        let sentence = format!("{summary} {}", reach(ranges, now_ms, health.metadata_rpo_ms.unwrap_or_default()));
         let advice =
             (!has_drill).then(|| "No drill (test restore) is recorded yet. Run a drill in the console, or:".into());
-        Self { level: "ok", state: state.into(), sentence, advice, command: (!has_drill).then_some("backup drill") }
+        Self {
+            level: "ok",
+            state: state.into(),
+            sentence: summary,
+            advice,
+            command: (!has_drill).then_some("backup drill"),
+        }
     }
 
     /// Adds for how long the row log has had no gap, unless it covers the whole archive.
-    pub(crate) fn with_row_log(mut self, catalog: &Catalog, now_ms: i64) -> Self {
+    fn with_row_log(mut self, catalog: &Catalog, now_ms: i64) -> Self {
         let spans = catalog.row_spans(catalog.current());
         let recent = spans.rsplit(|span| span.verdict != RowVerdict::Archived).next().unwrap_or_default();
         if let Some(first) =

@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use eyrie_agent::assessment::SharedPlace;
 use eyrie_agent::{AgentHandle, Monitor, serve_http};
 use eyrie_api::listener::Listener;
 use eyrie_archive::config::{Config, ConsoleSection};
@@ -59,8 +58,6 @@ pub(crate) struct Shared {
     pub(crate) trends: Arc<Trends>,
     pub(crate) agent: Option<AgentHandle>,
     pub(crate) monitor: Monitor,
-    /// What all copies of the archive share with Milvus.
-    pub(crate) shared_place: Option<SharedPlace>,
     pub(crate) reads: Arc<Semaphore>,
 }
 
@@ -90,7 +87,6 @@ impl Console {
             commands: Commands::new(&program, &config_file, &config).into(),
             agent,
             monitor,
-            shared_place: SharedPlace::of_all_copies(&config),
             reads: Arc::new(Semaphore::new(READS_MAX)),
             config,
         });

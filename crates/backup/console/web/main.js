@@ -82,7 +82,6 @@ function received(latest) {
       .map((alarm) => [
         p(badge(alarm.level, LEVELS[alarm.level]), " ", prose(alarm.sentence)),
         alarm.advice && adviceOf(alarm.advice),
-        alarm.command && command(alarm.command),
       ]),
     latest.actions.running && p("Running: ", link(address.to("jobs"), latest.actions.running)),
     skew && note(skew),

@@ -1,10 +1,13 @@
 //! `acknowledge`: accepts the findings that no repair can close, or a standing risk.
 
-use eyrie_agent::assessment::describe;
-use eyrie_archive::Result;
+use std::collections::BTreeSet;
+
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use eyrie_agent::assessment::{AgentTrace, describe, describe_risk};
+use eyrie_archive::{Archive, Result};
 use eyrie_capture::maintenance::requests;
-use eyrie_catalog::assessment::{Evidence, Finding, Limits, assess};
-use eyrie_catalog::record::{Acknowledged, CheckState};
+use eyrie_catalog::assessment::{Evidence, Finding, Limits, Risk, assess};
+use eyrie_catalog::record::{Accepted, Acknowledged, CheckState};
 use eyrie_catalog::{RecordBody, UnixMillis};
 use serde_json::json;
 
@@ -15,7 +18,11 @@ use super::{DONE, Output};
 pub(super) struct Acknowledge {
     #[command(flatten)]
     pub(super) settings: Settings,
-    /// Accept only that the archive would be lost together with Milvus's disk or server
+    /// Accept only these standing risks, separated by commas. `status` names those that apply
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    #[arg(value_parser = PossibleValuesParser::new(Risk::names()).try_map(|name| name.parse::<Risk>().or(Err("no such risk"))))]
+    risk: Vec<Risk>,
+    /// The same as --risk shared-place
     #[arg(long)]
     shared_place: bool,
     #[command(flatten)]
@@ -25,11 +32,10 @@ pub(super) struct Acknowledge {
 impl Acknowledge {
     pub(super) async fn run(self) -> Result<i32> {
         let (_, archive) = self.settings.archive()?;
-        if self.shared_place {
-            requests::record(&archive, vec![RecordBody::Acknowledged(Acknowledged::SHARED_PLACE)]).await?;
-            let text = "Acknowledged: the archive may be lost together with Milvus. This warning is no longer shown.\n";
-            self.output.print(&json!({"event": "acknowledged", "shared_place": true}), text);
-            return Ok(DONE);
+        let risks: BTreeSet<Risk> =
+            self.risk.iter().copied().chain(self.shared_place.then_some(Risk::SharedPlace)).collect();
+        if !risks.is_empty() {
+            return self.accept(&archive, risks).await;
         }
 
         let reading = archive.read_catalog().await?;
@@ -44,6 +50,18 @@ impl Acknowledge {
             requests::record(&archive, vec![RecordBody::Acknowledged(seen)]).await?;
         }
 
+        // nothing else would close the findings of an agent that `take` has replaced
+        if reading.catalog.agent_report().is_some_and(|report| report.is_succeeded)
+            && let left @ [_, ..] = &AgentTrace::of(&reading.catalog).list_stored(false)[..]
+        {
+            requests::record(
+                &archive,
+                vec![RecordBody::Accepted(Accepted { ends_report: true, ..Accepted::default() })],
+            )
+            .await?;
+            findings.extend_from_slice(left);
+        }
+
         let checks: Vec<_> =
             protection.write_checks.iter().filter(|check| check.state != CheckState::Waiting).collect();
         let codes: Vec<&str> = findings.iter().map(Finding::code).collect();
@@ -52,6 +70,16 @@ impl Acknowledge {
             "segment_faults": protection.segment_faults, "write_checks": checks, "findings": codes,
         });
         self.output.print(&event, &describe_all(&findings));
+        Ok(DONE)
+    }
+
+    async fn accept(&self, archive: &Archive, risks: BTreeSet<Risk>) -> Result<i32> {
+        let event =
+            json!({"event": "acknowledged", "risks": risks, "shared_place": risks.contains(&Risk::SharedPlace)});
+        let lines: String =
+            risks.iter().map(|risk| format!("  {}: {}\n", risk.name(), describe_risk(*risk, ""))).collect();
+        requests::record(archive, vec![RecordBody::Accepted(Accepted { risks, ends_report: false })]).await?;
+        self.output.print(&event, &format!("You have accepted these risks. They no longer fail the verdict:\n{lines}"));
         Ok(DONE)
     }
 }

@@ -1,8 +1,6 @@
-//! `check`: whether the newest point in time can be restored, and Milvus has lost no data, as an exit code for monitoring.
-//!
-//! Unlike `status`, it does not connect to Milvus, so it can succeed while Milvus is down.
+//! `check`: the verdict of `status` without the standing risks and the test, as an exit code for monitoring.
 
-use eyrie_agent::assessment::{Advisor, Examination, SharedPlace, ShownWarning, describe, limits_with_age};
+use eyrie_agent::assessment::{Advisor, Examination, describe, limits_with_age};
 use eyrie_archive::Archive;
 use eyrie_archive::config::Config;
 use eyrie_catalog::assessment::{Answer, Assessment, Finding, Judge, Limits, StoreFault, assess};
@@ -12,7 +10,8 @@ use eyrie_restore::live::names::CollectionNames;
 use serde_json::{Value, json};
 
 use super::settings::Settings;
-use super::{DONE, Exit, OrExit, Output, protection};
+use super::status::may_be_monitor;
+use super::{Exit, OrExit, Output, protection};
 use crate::output::out;
 
 #[derive(clap::Args)]
@@ -21,14 +20,11 @@ pub(super) struct Check {
     pub(super) settings: Settings,
     #[command(flatten)]
     ages: AgeFlags,
-    /// Do not read the configured store, for a monitor that cannot reach it
+    /// Read neither the configured store nor Milvus, for a monitor that cannot reach them. The agent's findings still count
     #[arg(long)]
     archive_only: bool,
     #[command(flatten)]
     output: Output,
-    /// For `init`: succeed while the backup only waits for a restored Milvus, and omit a plain OK
-    #[arg(long, hide = true)]
-    for_init: bool,
 }
 
 /// The allowed loss.
@@ -63,19 +59,14 @@ impl Check {
         }
         let mut examination = Examination::of_archive(&archive).await.or_refuse(self.output)?;
         let now = UnixMillis::now();
-        examination.add_store(&config, &archive).await;
-        if !self.for_init && !config.source.endpoints.is_empty() {
-            examination.add_obstacles(&config).await;
-            examination.add_agent(&config).await;
-        }
+        examination.complete(&config, &archive, may_be_monitor()).await;
+        // the headline says that
+        examination.evidence.findings.retain(|finding| *finding != Finding::Store(StoreFault::NotConfigured));
         let assessment = assess(&examination.evidence, &self.ages.limits(&config), now);
 
         let catalog = examination.catalog().expect("the archive was read");
         let advisor = self.settings.advisor(Some(catalog));
         let verdict = protection::read(&archive, catalog).await;
-        let mut warnings = examination.agent_warnings.clone();
-        warnings.extend(ShownWarning::of_shared_place(SharedPlace::of_all_copies(&config), catalog, advisor.flags));
-
         let is_archive_only = self.archive_only || catalog.replica().is_some();
 
         let mut page = String::new();
@@ -85,18 +76,12 @@ impl Check {
         }
         page.extend(explain_delay(&config, &assessment, now));
         page += &list_next_steps(&assessment, advisor);
-        // `init` has its own warning
-        page.extend(warnings.iter().filter(|_| !self.for_init).map(ToString::to_string));
-        let answer = assessment.answer_for(Judge::Check);
-        if !(self.for_init && answer == Answer::Yes) {
-            page = format!("{}\n{page}", write_headline(&assessment, is_archive_only));
-        }
+        page = format!("{}\n{page}", write_headline(&assessment, is_archive_only));
 
         let names = read_names(&config, catalog, &page).await.unwrap_or_default();
         match self.output {
             Output::Json => {
                 let mut value = to_json(&assessment, &verdict, now);
-                value["warnings"] = json!(warnings);
                 if is_archive_only {
                     value["archive_only"] = true.into();
                 }
@@ -108,8 +93,7 @@ impl Check {
             Output::Text => out(&fill_in_names(&page, &verdict, &names)),
         }
 
-        let is_installed = assessment.findings_for(Judge::Check).all(is_beyond_init);
-        Ok(if self.for_init && is_installed { DONE } else { answer.exit_code() })
+        Ok(assessment.answer_for(Judge::Check).exit_code())
     }
 }
 
@@ -152,15 +136,6 @@ fn to_json(assessment: &Assessment, verdict: &Protection, now: UnixMillis) -> Va
     let is_store_unread = |finding: &Finding| matches!(finding, Finding::Store(StoreFault::Unreadable(_)));
     value["archive_only"] = assessment.findings.iter().any(is_store_unread).into();
     value
-}
-
-/// Whether `init` goes on in spite of a finding: it runs a drill next, and shows the agent's alarms about Milvus's writes.
-fn is_beyond_init(finding: &Finding) -> bool {
-    match finding {
-        Finding::WritesUnconfirmed(check) => finding.is_waiting() || !check.is_of_restore(),
-        Finding::QueueGap { .. } | Finding::KeyUnknown | Finding::NotUnderstood(_) => true,
-        _ => false,
-    }
 }
 
 /// A line on the agent's progress, if a long copy is why the archive is not current.

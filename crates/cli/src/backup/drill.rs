@@ -110,6 +110,7 @@ impl Drill {
         Ok(match (report.ok, report.lacks_key) {
             (true, _) => DONE,
             _ if report.is_unknown() => UNKNOWN,
+            _ if report.is_uncompared() && report.wrong.is_empty() => REFUSED,
             (false, true) => REFUSED,
             (false, false) => FAILED,
         })
@@ -134,6 +135,7 @@ impl Drill {
             milvus: self.milvus.clone().map(|command| MilvusCommand { command, login }),
             point,
             is_of_newest: is_newest,
+            has_own_key: !self.moment.identity.is_empty() || config.agent.drill_identity.is_none(),
             limits: limits_without_age(&config),
             read_data: self.read_data,
             objects_to: self.objects_to(&config)?,

@@ -1,5 +1,6 @@
 //! `list`: what can be restored, and what cannot and why.
 
+use eyrie_capture::maintenance::verify::accepted;
 use std::collections::BTreeMap;
 
 use eyrie_agent::assessment::assess_without_age;
@@ -48,7 +49,9 @@ impl List {
         };
         let installed = installed(&archive, &reading.catalog).await;
         let verdict = protection::read(&archive, &reading.catalog).await;
-        let mut evidence = Evidence::of(&reading);
+        let damage =
+            accepted::leave_out(&archive, &reading.catalog, reading.damage.clone()).await.or_refuse(self.output)?;
+        let mut evidence = Evidence::of_catalog(&reading.catalog, &damage);
         evidence.findings.extend(match archive.probe(&reading.catalog).await {
             Ok(damage) => damage.map(Finding::FilesDamaged),
             Err(error) => Some(Finding::FilesUnchecked(error.what())),

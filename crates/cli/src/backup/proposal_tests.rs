@@ -177,6 +177,7 @@ fn fill(template: &str) -> String {
             "--shard" => "1/2",
             "--kubernetes" => "milvus/my-release",
             "--sample" => "5%",
+            "--risk" => "shared-place",
             "add" | "remove" | "--recipient" => RECIPIENT,
             _ => "name",
         });

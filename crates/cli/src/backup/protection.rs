@@ -1,11 +1,11 @@
 //! Displays the verdict on the newest point in time, in the same words for every command.
 
-use eyrie_agent::assessment::{Advisor, ShownFinding, describe, propose_recovery};
+use eyrie_agent::assessment::{Advisor, ShownFinding, advise_on_loss, describe};
 use eyrie_archive::Archive;
 use eyrie_archive::wording::duration;
 use eyrie_catalog::assessment::{Assessment, EvidenceDepth, Finding, Judge};
 use eyrie_catalog::{Catalog, Completeness, Installations, Protection, UnixMillis, Verdict};
-use eyrie_text::{ArchiveFlags, command, command_name};
+use eyrie_text::{ArchiveFlags, command_name};
 use serde_json::{Value, json};
 
 /// Follows a list that has IDs in the place of names.
@@ -116,11 +116,7 @@ pub(super) fn details(protection: &Protection, catalog: &Catalog, now: UnixMilli
         page += &format!("Encryption: a restore of revision {} {}.\n", verdict.revision, verdict.keys);
     }
     if let Some(loss) = &protection.loss {
-        page += &format!(
-            "Warning: {loss}.\n  Next: to get the lost data back, run `{}`\n  If the loss was intended, run `{}`.\n",
-            propose_recovery(loss).on(flags),
-            command!("acknowledge").on(flags)
-        );
+        page += &format!("Warning: {loss}.\n  {}.\n", advise_on_loss(loss, flags));
     }
     page
 }

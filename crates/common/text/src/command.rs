@@ -245,6 +245,11 @@ impl ArchiveFlags {
     }
 
     /// Whether the archive is another than that of the configuration, and so probably a replica.
+    /// The configuration file, if the user has named one.
+    pub fn config_file(&self) -> Option<&str> {
+        self.flags.iter().find(|(name, _)| *name == "--config").map(|(_, file)| file.as_str())
+    }
+
     fn is_replica(&self) -> bool {
         let has = |flag| self.flags.iter().any(|(name, _)| *name == flag);
         has("--replica") || has("--config") && has("--archive")

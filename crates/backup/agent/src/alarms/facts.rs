@@ -1,13 +1,18 @@
-//! What alarms follow from.
+//! What the agent knows, and the evidence that follows from it.
 
-use eyrie_archive::wording::duration;
+use std::collections::{BTreeMap, BTreeSet};
+
 use eyrie_capture::flush::Trouble;
-use eyrie_catalog::assessment::{DamagedFiles, Evidence, Finding, Limits, LockFault, StoreFault};
+use eyrie_catalog::assessment::{
+    Check, DamagedFiles, Evidence, Finding, Limits, Observations, ReplicaFault, Stop, StoreFault,
+};
 use eyrie_catalog::catalog::Past;
-use eyrie_catalog::record::Drilled;
-use eyrie_catalog::{Catalog, Cause, MissingData, Protection, Reading, RevisionPoint, RevisionRange, UnixMillis};
+use eyrie_catalog::record::{Drilled, Notified, Reported};
+use eyrie_catalog::{Period, Protection, Reading, UnixMillis};
+use eyrie_text::ArchiveFlags;
 
 use super::ReplicaFacts;
+use crate::assessment::AgentTrace;
 use crate::job_history::JobState;
 use crate::jobs::Job;
 
@@ -22,8 +27,21 @@ pub(crate) struct Facts {
     pub lag_limit_ms: u64,
     /// The limits of the assessment.
     pub limits: Limits,
-    /// `retention.tail`.
-    pub tail_kept_ms: u64,
+    /// The flags of the commands in advice.
+    pub flags: ArchiveFlags,
+    /// The standing risks of the configuration, if the source has a Milvus.
+    pub risks: Vec<Finding>,
+    /// The checks that this configuration has no use for, and whose stored findings therefore end.
+    pub unused_checks: BTreeSet<Check>,
+    /// The configuration has a receiver of notifications, or a heartbeat.
+    pub has_receiver: bool,
+    /// The interval at which a monitor asks for the verdict.
+    pub poll_secs: Option<u64>,
+    /// The receivers for which notifications have been waiting for long.
+    pub undelivered: Vec<Finding>,
+    pub failed_heartbeat: Option<Finding>,
+    /// See [`Reported::notified`]; `None` before those of the last agent were taken over.
+    pub notified: Option<Notified>,
 
     pub phase: Phase,
     /// Time in this phase.
@@ -38,10 +56,6 @@ pub(crate) struct Facts {
     pub is_disconnected: bool,
     /// Age of the oldest change that can't be restored yet.
     pub lag_ms: u64,
-    /// Objects waiting to be copied.
-    pub objects_open: u64,
-    /// The estimated time for them.
-    pub objects_left_ms: Option<u64>,
     /// The source has a Milvus, whatever the catalog says.
     pub has_seen_milvus: bool,
 
@@ -55,22 +69,26 @@ pub(crate) struct Facts {
     pub archive_failure: Option<Finding>,
     /// What the agent's own lookups and verifications have found, and the catalog may not have.
     pub damage: Vec<DamagedFiles>,
+    /// A sample of the files was looked up.
+    pub has_sampled: bool,
     /// When the verification after the last recorded one was due.
     pub verification_due: Option<UnixMillis>,
 
     /// The last check of the source's cluster.
     pub source: Option<SourceReport>,
     pub jobs: Vec<JobFacts>,
+    /// When each job had last run as this process started.
+    pub inherited_runs: BTreeMap<Job, Option<u64>>,
     pub queue: JobQueue,
     pub replicas: Vec<ReplicaFacts>,
-    /// How Milvus has moved away from what the agent follows.
-    pub milvus_move: Option<String>,
-    /// The copies whose `object-lock` is not known to have an effect.
-    pub lock_faults: Vec<LockFault>,
-    /// What the last reading of Milvus's keys has not understood.
-    pub doubts: Vec<Finding>,
-    /// Why `milvus.max-unflushed` does not hold.
+    /// The results of the checks that have a task of their own.
+    pub observed: Observations,
+    /// `milvus.max-unflushed`.
+    pub max_unflushed: Option<Period>,
+    /// Why that limit does not hold.
     pub flush_trouble: Option<Trouble>,
+    /// Before that, no trouble may only mean that no flush was tried yet.
+    pub has_had_flush_trouble: bool,
 }
 
 /// What the agent of this process does.
@@ -92,11 +110,9 @@ pub(crate) enum Phase {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ArchiveSummary {
     pub evidence: Evidence,
-    pub written_at: UnixMillis,
+    pub trace: Option<AgentTrace>,
     /// The last verification, or the creation of the archive.
     pub verified_at: UnixMillis,
-    /// The times that damaged files have cost, as text.
-    pub damaged_times: Vec<String>,
     pub last_drill: Option<Past<Drilled>>,
     pub drill_succeeded_at: Option<UnixMillis>,
     pub has_milvus: bool,
@@ -110,6 +126,8 @@ pub struct SourceReport {
     pub unreachable: Option<String>,
     /// The critical findings that do not follow from that.
     pub findings: Vec<CriticalFinding>,
+    /// Whether the findings stand for the cluster: a first check confirms none, and so cannot show that stored ones have ended.
+    pub is_settled: bool,
 }
 
 /// A critical finding of `eyrie doctor`.
@@ -130,6 +148,8 @@ pub struct CriticalFinding {
 pub(crate) struct JobFacts {
     pub job: Job,
     pub is_scheduled: bool,
+    /// The last run was before this process started. An agent on another machine may have found something since.
+    pub is_inherited: bool,
     pub last: JobState,
 }
 
@@ -152,71 +172,121 @@ pub(crate) struct WaitingJob {
 }
 
 impl Facts {
-    /// The evidence of an agent: the stored catalog, its own checks, and the writer's lead on the last reading.
+    /// The stored catalog and findings, this process's own checks, and the writer's lead on the last reading.
     pub(super) fn to_evidence(&self) -> Evidence {
+        let stored = self.archive.as_ref().map(|archive| &archive.evidence);
         let is_emptied = matches!(self.archive_failure, Some(Finding::ArchiveEmptied(_)));
-        let mut findings: Vec<Finding> = self.archive_failure.iter().cloned().collect();
-        if !self.is_archive_checked {
-            findings.push(Finding::ArchiveUnreadable("it has not been read yet".into(), None));
-        }
-        findings.extend(self.doubts.iter().cloned());
-        findings.extend(self.archive.iter().flat_map(|archive| archive.evidence.findings.clone()));
-        findings.extend(self.damage.iter().cloned().map(Finding::FilesDamaged));
-        findings.extend(self.milvus_move.clone().map(Finding::MilvusMoved));
-        findings.extend(self.lock_faults.iter().cloned().map(Finding::NotLocked));
-        findings.extend(
-            self.describe_silence().map(|silence| Finding::Store(StoreFault::Unreadable(format!("it {silence}")))),
-        );
-
-        let of_cluster = self.source.iter().flat_map(|report| &report.findings);
-        findings.extend(of_cluster.map(|finding| Finding::Store(StoreFault::Unhealthy(finding.describe()))));
-        // without a schedule, no later check would close the finding
-        let of_bucket =
-            self.jobs.iter().filter(|job| job.is_scheduled).filter_map(|job| job.last.bucket_damage.as_ref());
-        findings.extend(
-            of_bucket.map(|damage| Finding::BucketDamaged(format!("Milvus's bucket is damaged: {}", damage.sentence))),
-        );
-        findings.extend(self.replicas.iter().flat_map(|replica| replica.list_findings(self)));
-
-        Evidence {
+        let mut evidence = Evidence {
             protection: if is_emptied { None } else { self.protection.clone() },
-            findings,
-            lag_ms: (self.phase == Phase::Running).then_some(self.lag_ms),
+            findings: self.archive_failure.iter().chain(stored.iter().flat_map(|one| &one.findings)).cloned().collect(),
+            accepted: stored.map(|stored| stored.accepted.clone()).unwrap_or_default(),
+            lag_ms: (self.phase == Phase::Running && self.silence_ms.is_some()).then_some(self.lag_ms),
+        };
+        let findings = &mut evidence.findings;
+        findings.extend((!self.is_archive_checked).then_some(Finding::Stopped(Stop::Unread)));
+
+        let own = self.observe();
+        let has_report = self.trace().is_some_and(AgentTrace::has_current_report);
+        if !self.is_writer() {
+            findings.extend(self.trace().and_then(AgentTrace::find_stop).map(Finding::Stopped));
+            findings.extend(self.damage.iter().cloned().map(Finding::FilesDamaged));
+        }
+        for name in self.replicas.iter().map(|replica| replica.name.clone()) {
+            let why = match self.is_writer() {
+                true if own.has_run(&Check::Replica(name.clone())) => continue,
+                true => "the agent has not copied to it yet",
+                false if has_report => continue,
+                false => "no agent copies to it",
+            };
+            findings.push(Finding::Replica { name, fault: ReplicaFault::Unreadable(why.into()) });
+        }
+        evidence.add_observations(&own, self.list_stored());
+        evidence
+    }
+
+    /// What the archive should say of this agent's findings; `None` before the archive was read.
+    pub(crate) fn to_report(&self) -> Option<Reported> {
+        let notified = self.notified.clone()?;
+        let mut findings = self.observe().after(&self.list_stored());
+        findings.retain(|finding| finding.check().is_some());
+        Some(Reported { findings, notified, poll_secs: self.poll_secs })
+    }
+
+    /// Whether this process writes the archive, or tries to.
+    pub(super) fn is_writer(&self) -> bool {
+        !matches!(self.phase, Phase::Standby | Phase::Absent)
+    }
+
+    pub(crate) fn trace(&self) -> Option<&AgentTrace> {
+        self.archive.as_ref()?.trace.as_ref()
+    }
+
+    pub(super) fn has_milvus(&self) -> bool {
+        self.has_seen_milvus || self.archive.as_ref().is_some_and(|archive| archive.has_milvus)
+    }
+
+    /// Whether the source has not responded for longer than an election or a restart takes.
+    pub(super) fn is_source_silent(&self) -> bool {
+        let is_unreachable = self.source.as_ref().is_some_and(|report| report.unreachable.is_some());
+        match (self.phase, self.silence_ms) {
+            (Phase::Running, None) => true,
+            (Phase::Running, Some(silence_ms)) => {
+                let is_long = silence_ms >= SILENCE_MAX_MS;
+                self.is_disconnected && (is_long || self.lag_ms > self.lag_limit_ms) || is_unreachable && is_long
+            }
+            _ => is_unreachable,
         }
     }
 
-    /// A sentence on a source that does not respond, once that has lasted longer than an election or a restart.
-    pub(super) fn describe_silence(&self) -> Option<String> {
-        let is_unreachable = self.source.as_ref().is_some_and(|report| report.unreachable.is_some());
-        match (self.phase, self.silence_ms) {
-            (Phase::Running, None) => Some("has not responded yet".into()),
-            (Phase::Running, Some(silence_ms)) => {
-                let is_long = silence_ms >= SILENCE_MAX_MS;
-                let is_known = self.is_disconnected && (is_long || self.lag_ms > self.lag_limit_ms);
-                (is_known || is_unreachable && is_long)
-                    .then(|| format!("has not responded for {}", duration(silence_ms)))
+    fn list_stored(&self) -> Vec<Finding> {
+        let mut stored = self.trace().map(|trace| trace.list_stored(self.is_writer())).unwrap_or_default();
+        let is_configured = |name: &String| self.replicas.iter().any(|replica| replica.name == *name);
+        stored.retain(|finding| match finding.check() {
+            _ if !self.is_writer() => true,
+            Some(Check::Replica(name) | Check::Lock(Some(name)) | Check::Job(_, Some(name)))
+                if !is_configured(&name) =>
+            {
+                false
             }
-            _ => is_unreachable.then(|| "does not respond".into()),
+            check => check.is_some_and(|check| !self.unused_checks.contains(&check)),
+        });
+        stored
+    }
+
+    fn observe(&self) -> Observations {
+        let mut all = self.observed.clone();
+        if self.archive.is_some() {
+            all.set(Check::Setup, self.risks.iter().filter(|_| self.has_milvus()).cloned());
         }
+        if self.source.is_some() || self.phase == Phase::Running {
+            let checked = self.source.as_ref().and_then(|report| report.unreachable.clone());
+            let cause = checked.or(self.trouble.clone()).unwrap_or_else(|| "it does not respond".into());
+            all.set(Check::Store, self.is_source_silent().then_some(Finding::Store(StoreFault::Unreadable(cause))));
+        }
+        if let Some(report) = self.source.as_ref().filter(|report| report.is_settled) {
+            all.set(Check::Cluster, report.findings.iter().map(CriticalFinding::to_finding));
+        }
+        if self.is_writer() {
+            self.observe_own_work(&mut all);
+        }
+        all
     }
 }
 
 impl CriticalFinding {
-    /// A sentence without a full stop.
-    pub(super) fn describe(&self) -> String {
-        format!("The source has a critical problem. {}: {}", self.about, self.what)
+    fn to_finding(&self) -> Finding {
+        let what = format!("{}: {}", self.about, self.what);
+        Finding::ClusterCritical { rule: self.kind.into(), what, next: self.next.trim_end_matches('.').into() }
     }
 }
 
 impl ArchiveSummary {
     pub(crate) fn of(reading: &Reading) -> Self {
         let catalog = &reading.catalog;
-        let has_damage = catalog.damaged().next().is_some();
         Self {
             evidence: Evidence::of(reading),
-            written_at: catalog.head_at_ms(),
+            trace: Some(AgentTrace::of(catalog)),
             verified_at: catalog.verifications().last().map_or(catalog.opened_at_ms(), |last| last.at_ms),
-            damaged_times: if has_damage { damaged_times(catalog) } else { Vec::new() },
             last_drill: catalog.drills().last().cloned(),
             drill_succeeded_at: catalog.drills().iter().rfind(|drill| drill.what.ok).map(|drill| drill.at_ms),
             has_milvus: catalog.has_milvus(),
@@ -228,33 +298,4 @@ impl ArchiveSummary {
     pub(crate) fn has_damaged_catalog(&self) -> bool {
         self.evidence.findings.iter().any(|finding| matches!(finding, Finding::CatalogDamaged(_)))
     }
-}
-
-/// The ranges that can't be restored completely because of damage, each with the times that enclose it.
-fn damaged_times(catalog: &Catalog) -> Vec<String> {
-    let mut times = Vec::new();
-    for line in catalog.spans() {
-        let span_at = |index: Option<usize>| match line.stretches.get(index?)? {
-            RevisionRange::Span(span) => Some(span),
-            RevisionRange::Break(_) => None,
-        };
-        let time = |word: &str, point: Option<RevisionPoint>| {
-            point.and_then(|point| point.at_ms).map(|at| format!(" {word} {at}")).unwrap_or_default()
-        };
-
-        for (index, stretch) in line.stretches.iter().enumerate() {
-            let (from, to) = match stretch {
-                RevisionRange::Span(span) if span.lacks.as_ref().is_some_and(MissingData::is_damage) => {
-                    (span.from.revision, Some(span.to.revision))
-                }
-                RevisionRange::Break(lost) if matches!(lost.cause, Cause::Damaged { .. }) => (lost.from, lost.to),
-                _ => continue,
-            };
-            let to = to.map_or("the end".into(), |to| to.to_string());
-            let after = time("after", span_at(index.checked_sub(1)).map(|span| span.to));
-            let before = time("before", span_at(Some(index + 1)).map(|span| span.from));
-            times.push(format!("revisions {from} to {to} of timeline {}{after}{before}", line.timeline));
-        }
-    }
-    times
 }

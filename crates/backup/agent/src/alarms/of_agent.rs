@@ -1,161 +1,137 @@
-//! The alarms about the agent's own work. They say nothing about whether a restore would succeed now.
+//! The findings about the agent's own work.
 
-use eyrie_archive::limits::WRITER_QUIET;
 use eyrie_archive::wording::duration;
+use eyrie_catalog::assessment::{Check, Finding, Observations, ReplicaFault, Risk, Stop, StoreFault};
+use eyrie_catalog::record::Unflushed;
 
-use super::facts::{Facts, JobFacts, Phase, WaitingJob};
-use super::health::AlarmContext;
-use super::wording::unflushed_collections;
-use super::{Alarm, AlarmKind};
+use super::facts::{Facts, JobFacts, Phase, SILENCE_MAX_MS, WaitingJob};
 use crate::job_history::JobResult;
 use crate::jobs::Job;
 
+/// Collections that a sentence names; the others are counted.
+const COLLECTIONS_NAMED: usize = 3;
+/// After a restore, the backup reads every object once before a point in time is complete, and Milvus has to start.
+const SETTLED_AFTER_RESTORE_MS: u64 = 3_600_000;
 /// Time in which the archive is checked after the backup failed, so that the notice names the cause. Less than the
 /// pause before a restart.
 const DIAGNOSIS_MS: u64 = 1000;
 /// Milvus flushes after ten minutes by default, and stores the checkpoint up to some minutes later.
 const UNFLUSHED_MAX_MS: u64 = 15 * 60_000;
+/// Deletes in a collection that is not loaded stay unflushed for 80 seconds, whatever `milvus.max-unflushed` says.
+const FLUSH_DELAY_MAX_MS: u64 = 3 * 60_000;
 /// A job may always wait this long.
 const JOB_WAIT_MIN_MS: u64 = 60_000;
 /// A job may wait this long for another one that makes progress, which can take hours.
 const JOB_WAIT_MAX_MS: u64 = 6 * 3_600_000;
 
-impl AlarmContext<'_> {
-    /// Each of the methods below returns the alarm of its name, if that applies.
-    pub(super) fn list_for_agent(&self) -> Vec<Alarm> {
-        let single = [
-            self.stopped(),
-            self.jobs_late(),
-            self.metadata_only(),
-            self.flush_failed(),
-            self.rows_behind(),
-            self.unverified(),
-        ];
-        let of_jobs = self.facts.jobs.iter().filter_map(job_failed);
-        let of_replicas = self.facts.replicas.iter().filter_map(|replica| replica.job_failed(self.facts));
-        single.into_iter().flatten().chain(of_jobs).chain(of_replicas).collect()
-    }
+impl Facts {
+    /// Adds the checks that only the archive's writer makes. One that has no result since the start keeps its stored findings.
+    pub(super) fn observe_own_work(&self, all: &mut Observations) {
+        let unheard = (self.has_milvus() && !self.has_receiver && self.poll_secs.is_none())
+            .then(|| Finding::Risk(Risk::NoReceiver, String::new()));
+        let single = [self.find_stop().map(Finding::Stopped), self.find_late_jobs(), self.find_overdue_flushes()];
+        let further = [self.is_unverified().then_some(Finding::Unverified), unheard, self.failed_heartbeat.clone()];
+        all.set(Check::Agent, single.into_iter().chain(further).flatten().chain(self.undelivered.iter().cloned()));
 
-    pub(super) fn stopped(&self) -> Option<Alarm> {
-        let facts = self.facts;
-        let sentence = format!("No backup is running. {}", self.describe_loss());
-        match facts.phase {
-            Phase::Failed => {
-                let advice = format!("Cause: {}", facts.trouble.as_deref().unwrap_or("unknown"));
-                let alarm = Alarm::new(AlarmKind::Stopped, sentence, advice);
-                Some(Alarm { is_expected: facts.phase_ms < DIAGNOSIS_MS, ..alarm })
-            }
-            _ if !facts.is_archive_checked => Some(Alarm::new(
-                AlarmKind::Stopped,
-                "The archive has not been read yet.",
-                "If this alarm continues, read the log.",
-            )),
-            Phase::Running if facts.is_catching_up && facts.phase_ms < facts.lag_limit_ms => {
-                self.starting().map(|alarm| Alarm { is_expected: true, ..alarm })
-            }
-            Phase::Running => None,
-            Phase::Starting => self.starting(),
-            Phase::Standby | Phase::Absent => {
-                // a record from the future is no sign of activity
-                let quiet_ms = facts.now.0.abs_diff(facts.archive.as_ref()?.written_at.0);
-                let alarm = Alarm::new(AlarmKind::Stopped, sentence, "Start the backup:").with_command("agent");
-                (u128::from(quiet_ms) >= WRITER_QUIET.as_millis()).then_some(alarm)
-            }
+        if self.has_sampled || !self.damage.is_empty() {
+            all.set(Check::Files, self.damage.iter().cloned().map(Finding::FilesDamaged));
         }
-    }
-
-    /// Without a restorable point, `behind` says more; so does `source_unreachable` once the source has failed.
-    fn starting(&self) -> Option<Alarm> {
-        let facts = self.facts;
-        let has_failed =
-            facts.is_disconnected || facts.source.as_ref().is_some_and(|report| report.unreachable.is_some());
-        if self.metadata_rpo_ms().is_none() || (has_failed && self.is_source_silent()) {
-            return None;
-        }
-        let sentence =
-            format!("The backup is starting, and has not caught up with the source yet. {}", self.describe_loss());
-        Some(Alarm::new(AlarmKind::Stopped, sentence, "If this alarm continues, read the agent's log."))
-    }
-
-    fn jobs_late(&self) -> Option<Alarm> {
-        let names: Vec<&str> = late_jobs(self.facts).iter().map(|job| job.name()).collect();
-        if names.is_empty() {
-            return None;
-        }
-        let queue = &self.facts.queue;
-        let advice = match queue.running {
-            Some(job) => format!(
-                "The job {} is running, and made its last progress {} ago. Wait for that job, or restart the agent.",
-                job.name(),
-                duration(queue.idle_ms)
-            ),
-            None => "Restart the agent.".into(),
-        };
-        Some(Alarm::new(AlarmKind::JobsLate, format!("Scheduled jobs are overdue: {}.", names.join(", ")), advice))
-    }
-
-    fn metadata_only(&self) -> Option<Alarm> {
-        let archive = self.facts.archive.as_ref()?;
-        let has_milvus = archive.has_milvus || self.facts.has_seen_milvus;
-        (has_milvus && !archive.archives_objects).then(|| {
-            Alarm::new(
-                AlarmKind::MetadataOnly,
-                "Only metadata is protected. Milvus's rows are not archived.",
-                "Add the section `milvus` to the configuration, or use `eyrie up --milvus-bucket ADDRESS`.",
-            )
-        })
-    }
-
-    fn flush_failed(&self) -> Option<Alarm> {
         // what was known before the backup stopped may be outdated
-        if self.facts.phase != Phase::Running {
-            return None;
+        let trouble = self.flush_trouble.as_ref().filter(|_| self.phase == Phase::Running);
+        let is_known = self.has_had_flush_trouble || self.phase_ms >= self.lag_limit_ms;
+        if trouble.is_some() || self.phase == Phase::Running && is_known {
+            let failed = trouble.map(|trouble| Finding::FlushFailed {
+                effect: format!("{}: {}", trouble.effect(), trouble.cause()),
+                next: trouble.next_step().to_string(),
+            });
+            all.set(Check::Flushes, failed);
         }
-        let trouble = self.facts.flush_trouble.as_ref()?;
-        let sentence = format!("A restore may lose more than `milvus.max-unflushed` allows: {}.", trouble.effect());
-        let advice = format!("Cause: {}. Next: {}.", trouble.cause(), trouble.next_step());
-        Some(Alarm::new(AlarmKind::FlushFailed, sentence, advice))
+        self.jobs.iter().for_each(|job| job.observe(all));
+        self.replicas.iter().for_each(|replica| replica.observe(all));
     }
 
-    fn rows_behind(&self) -> Option<Alarm> {
-        let unflushed = &self.protection?.unflushed;
-        let overdue = unflushed.iter().take_while(|one| one.behind_ms > UNFLUSHED_MAX_MS).count();
-        (overdue > 0).then(|| {
-            let sentence = format!(
-                "Milvus has not flushed for longer than usual. A restore would lose the last inserts and deletes of {}.",
-                unflushed_collections(&unflushed[..overdue])
-            );
-            let advice = "Flush these collections in Milvus. If that does not help, read the logs of Milvus's data \
-                          nodes.";
-            Alarm::new(AlarmKind::RowsBehind, sentence, advice)
-        })
+    /// Whether a finding is normal at this time, so that it causes no notice yet.
+    pub(super) fn is_expected(&self, finding: &Finding) -> bool {
+        let is_new = self.phase_ms < self.lag_limit_ms;
+        let restored_at_ms = self.protection.as_ref().and_then(|known| known.restored_at_ms);
+        let follows_restore = restored_at_ms.is_some_and(|at_ms| self.now.since(at_ms) < SETTLED_AFTER_RESTORE_MS);
+        match finding {
+            Finding::Stopped(Stop::Failed(_)) => self.phase_ms < DIAGNOSIS_MS,
+            Finding::Stopped(_) | Finding::Behind { .. } => is_new,
+            Finding::NeverBackedUp => is_new || follows_restore,
+            Finding::MilvusSilent(_) => follows_restore,
+            Finding::Store(StoreFault::Unreadable(_)) => {
+                self.phase == Phase::Running && self.silence_ms.is_none() && self.phase_ms < SILENCE_MAX_MS
+            }
+            Finding::Replica { fault: ReplicaFault::Unreadable(_), .. } => true,
+            _ => finding.is_waiting() && follows_restore,
+        }
     }
 
-    fn unverified(&self) -> Option<Alarm> {
-        (self.facts.now.since(self.facts.verification_due?) > JOB_WAIT_MAX_MS && !is_verifying(self.facts)).then(|| {
-            Alarm::new(AlarmKind::Unverified, "The archive was not verified on time.", "Verify it now:")
-                .with_command("backup verify --sample 5%")
-        })
+    fn find_stop(&self) -> Option<Stop> {
+        let is_starting = match self.phase {
+            Phase::Failed => return Some(Stop::Failed(self.trouble.clone().unwrap_or_else(|| "unknown".into()))),
+            Phase::Running => self.is_catching_up && self.phase_ms < self.lag_limit_ms,
+            _ => true,
+        };
+        // Without a restorable point, `never_backed_up` says more; so does `source_unreachable` once the source has failed.
+        let has_point = self.protection.as_ref().is_some_and(|known| known.metadata_until_ms.is_some());
+        let has_failed =
+            self.is_disconnected || self.source.as_ref().is_some_and(|report| report.unreachable.is_some());
+        (is_starting && has_point && !(has_failed && self.is_source_silent())).then_some(Stop::Starting)
+    }
+
+    fn find_late_jobs(&self) -> Option<Finding> {
+        let jobs: Vec<String> = late_jobs(self).iter().map(|job| job.name().into()).collect();
+        (!jobs.is_empty()).then(|| Finding::JobsLate { jobs, running: self.queue.running.map(|job| job.name().into()) })
+    }
+
+    fn find_overdue_flushes(&self) -> Option<Finding> {
+        let unflushed = &self.protection.as_ref()?.unflushed;
+        let configured_ms = self.max_unflushed.map(|limit| limit.millis().saturating_add(FLUSH_DELAY_MAX_MS));
+        let limit_ms = configured_ms.unwrap_or(u64::MAX).min(UNFLUSHED_MAX_MS);
+        let overdue = unflushed.iter().take_while(|one| one.behind_ms > limit_ms).count();
+        (overdue > 0).then(|| Finding::FlushesOverdue(unflushed_collections(&unflushed[..overdue])))
+    }
+
+    fn is_unverified(&self) -> bool {
+        self.verification_due.is_some_and(|due| self.now.since(due) > JOB_WAIT_MAX_MS) && !is_verifying(self)
     }
 }
 
-/// A job without a schedule never runs again, so its failure would never end. A drill can also be run by hand.
-fn job_failed(known: &JobFacts) -> Option<Alarm> {
-    let name = known.job.name();
-    let detail = known.last.detail.as_deref().unwrap_or("unknown");
-    let alarm = match known.last.result {
-        JobResult::Failed if known.last.is_retried && known.job.raises_alarm(known.is_scheduled) => {
-            let retry = if known.is_scheduled { ", and will be retried" } else { "" };
-            Alarm::new(AlarmKind::JobFailed, format!("The job {name} failed{retry}."), format!("Cause: {detail}"))
+impl JobFacts {
+    /// A job without a schedule never runs again, so its findings would never end. A drill can also be run by hand.
+    fn observe(&self, all: &mut Observations) {
+        let Self { job, is_scheduled, is_inherited, last } = self;
+        let cause = || last.detail.clone().unwrap_or_else(|| "unknown".into());
+        let finding = match last.result {
+            JobResult::Failed if last.is_retried && job.raises_alarm(*is_scheduled) => {
+                Some(Finding::JobFailed { job: job.name().into(), replica: None, cause: cause() })
+            }
+            JobResult::Damaged if *job == Job::Logical && *is_scheduled => Some(Finding::LogicalIncomplete(cause())),
+            _ => None,
+        };
+        if finding.is_some() || !is_inherited || !is_scheduled {
+            all.set(Check::Job(job.name().into(), None), finding);
         }
-        JobResult::Damaged if known.job == Job::Logical && known.is_scheduled => Alarm::new(
-            AlarmKind::LogicalIncomplete,
-            "The last logical backup is incomplete.",
-            format!("Cause: {detail}"),
-        ),
-        _ => return None,
-    };
-    Some(Alarm { subject: name.into(), ..alarm })
+
+        let has_result =
+            !is_inherited && matches!(last.result, JobResult::Ok | JobResult::Damaged) || last.bucket_damage.is_some();
+        if *job == Job::Bucket && (has_result || !is_scheduled) {
+            let damage = last.bucket_damage.iter().filter(|_| *is_scheduled);
+            let describe =
+                |sentence: &String| Finding::BucketDamaged(format!("Milvus's bucket is damaged: {sentence}"));
+            all.set(Check::Bucket, damage.map(|damage| describe(&damage.sentence)));
+        }
+    }
+}
+
+/// The first collections, each with the period of its writes that are only in Milvus's message queue.
+pub fn unflushed_collections(unflushed: &[Unflushed]) -> String {
+    let describe = |one: &Unflushed| format!("{} ({})", one.collection, duration(one.behind_ms));
+    let named: Vec<String> = unflushed.iter().take(COLLECTIONS_NAMED).map(describe).collect();
+    let others = if unflushed.len() > COLLECTIONS_NAMED { " and others" } else { "" };
+    format!("{}{others}", named.join(", "))
 }
 
 /// Whether a verification runs and makes progress. That of a large sample can take hours.

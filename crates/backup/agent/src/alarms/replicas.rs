@@ -1,15 +1,13 @@
-//! The status of the replicas, their findings and their alarms.
+//! The status of the replicas, and their findings.
 
 use std::collections::BTreeMap;
 
 use eyrie_archive::config::ReplicaSection;
-use eyrie_archive::wording::{duration, plural};
-use eyrie_catalog::assessment::{Finding, ReplicaFault};
+use eyrie_catalog::assessment::{Assessment, Check, Finding, Observations, ReplicaFault, Subject};
 use eyrie_catalog::{Catalog, Protection, Revision, UnixMillis};
-use eyrie_text::{ArchiveFlags, command};
 use serde::Serialize;
 
-use super::{Alarm, AlarmKind, Facts, Phase};
+use super::Facts;
 use crate::clock::Now;
 use crate::jobs::Job;
 
@@ -26,7 +24,8 @@ pub(crate) struct ReplicaFacts {
     pub copied_bytes: u64,
     /// Why the last copy failed.
     pub failure: Option<ReplicaFailure>,
-    pub failed_jobs: BTreeMap<Job, String>,
+    /// The jobs that this process has run, each with the cause of its failure.
+    pub jobs: BTreeMap<Job, Option<String>>,
     pub protection: Option<Protection>,
     pub verified_at: Option<UnixMillis>,
     pub damaged_files: u64,
@@ -102,7 +101,7 @@ impl ReplicaFacts {
         self.protection.as_ref().is_some_and(|known| known.restorable.is_some())
     }
 
-    pub(super) fn status(&self, facts: &Facts) -> ReplicaStatus {
+    pub(super) fn status(&self, assessment: &Assessment, facts: &Facts) -> ReplicaStatus {
         let protection = self.protection.as_ref();
         ReplicaStatus {
             name: self.name.clone(),
@@ -114,100 +113,37 @@ impl ReplicaFacts {
             verified_at_ms: self.verified_at,
             damaged_files: self.damaged_files,
             copied_bytes: self.copied_bytes,
-            failure: self.failure.as_ref().map(|failure| super::wording::one_line(&failure.text)),
-            has_alarm: facts.keeps_replicas() && !(self.list_findings(facts).is_empty() && self.failed_jobs.is_empty()),
+            failure: self.failure.as_ref().map(|failure| eyrie_text::safe_text(&failure.text)),
+            has_alarm: assessment
+                .findings
+                .iter()
+                .any(|one| one.subject() == Subject::Replica { name: self.name.clone() }),
         }
     }
 
-    pub(super) fn list_findings(&self, facts: &Facts) -> Vec<Finding> {
-        if !facts.keeps_replicas() {
-            let fault = ReplicaFault::Unreadable("this process does not copy to it".into());
-            return vec![Finding::Replica { name: self.name.clone(), fault }];
+    /// Adds what the copies and the jobs of this process have shown.
+    pub(super) fn observe(&self, all: &mut Observations) {
+        for (job, failure) in &self.jobs {
+            let [job, replica] = [job.name().to_owned(), self.name.clone()];
+            let failed = |cause| Finding::JobFailed { job: job.clone(), replica: Some(replica.clone()), cause };
+            all.set(Check::Job(job.clone(), Some(replica.clone())), failure.clone().map(failed));
         }
+
         let is_overdue =
             self.behind_ms > self.max_lag_ms || self.failure.as_ref().is_some_and(|known| known.is_lasting);
-        let delay = match self.copied_steady_ms {
-            _ if is_overdue => Some(ReplicaFault::Behind(Some(self.behind_ms))),
-            None => Some(ReplicaFault::Unreadable("the agent has not copied to it yet".into())),
-            Some(_) => None,
-        };
-        let damage = self.find_damage().or(self.lacking.first()).cloned().map(ReplicaFault::Damaged);
-        delay.into_iter().chain(damage).map(|fault| Finding::Replica { name: self.name.clone(), fault }).collect()
-    }
-
-    /// The alarm of one of those findings.
-    pub(super) fn raise(&self, fault: &ReplicaFault, facts: &Facts) -> Alarm {
-        let alarm = match fault {
-            ReplicaFault::Unreadable(_) => Alarm { is_expected: true, ..self.behind(facts) },
-            ReplicaFault::Behind(_) | ReplicaFault::OtherArchive => self.behind(facts),
-            ReplicaFault::Damaged(first) if self.find_damage().is_some() => self.damaged(first),
-            ReplicaFault::Damaged(first) => self.incomplete(first),
-        };
-        Alarm { subject: self.name.clone().into(), ..alarm }
-    }
-
-    pub(super) fn job_failed(&self, facts: &Facts) -> Option<Alarm> {
-        let (job, why) = self.failed_jobs.first_key_value()?;
-        if !facts.keeps_replicas() {
-            return None;
+        if self.copied_steady_ms.is_none() && !is_overdue {
+            return;
         }
-        let sentence = format!("The job {} failed on the replica {}, and will be retried.", job.name(), self.name);
-        let alarm = Alarm::new(AlarmKind::ReplicaJobFailed, sentence, format!("Cause: {why}"));
-        Some(Alarm { subject: self.name.clone().into(), ..alarm })
-    }
-
-    fn find_damage(&self) -> Option<&String> {
-        self.unrecorded_damage.as_ref().or(self.first_damage.as_ref())
-    }
-
-    fn behind(&self, facts: &Facts) -> Alarm {
-        let name = &self.name;
-        let sentence = if self.copied_steady_ms.is_none() {
-            format!("The replica {name} has not been brought up to date since the agent started.")
-        } else {
-            let loss = match self.protection.as_ref().and_then(|known| known.metadata_rpo_ms(facts.now)) {
-                Some(rpo_ms) => format!("would lose at least the last {}", duration(rpo_ms)),
-                None => "cannot recover the current timeline".into(),
-            };
-            let behind = duration(self.behind_ms);
-            format!("The replica {name} is {behind} behind the archive. A restore from the replica {loss}.")
-        };
-        let advice = match &self.failure {
-            Some(failure) => format!("Cause: {}", failure.text),
-            None => "A copy is running. If this alarm continues, check the speed of the replica's bucket.".into(),
-        };
-        Alarm::new(AlarmKind::ReplicaBehind, sentence, advice)
-    }
-
-    fn damaged(&self, first: &str) -> Alarm {
-        let name = &self.name;
-        let sentence = format!("The replica {name} is damaged ({}).", plural(self.damaged_files.max(1), "file"));
-        let advice = format!(
-            "First problem: {first}. The agent repairs each file that is intact in the archive. To see what is \
-             affected, run `{verify}` with `--replica {name}`.",
-            verify = command!("verify").on(ArchiveFlags::NONE)
+        let delay = is_overdue.then(|| match &self.failure {
+            Some(failure) => ReplicaFault::Failing(failure.text.clone()),
+            None => ReplicaFault::Behind(Some(self.behind_ms)),
+        });
+        let damage = self.unrecorded_damage.clone().or(self.first_damage.clone()).map(ReplicaFault::Damaged);
+        let damage = damage.or(self.lacking.first().cloned().map(ReplicaFault::Incomplete));
+        let faults = delay.into_iter().chain(damage);
+        all.set(
+            Check::Replica(self.name.clone()),
+            faults.map(|fault| Finding::Replica { name: self.name.clone(), fault }),
         );
-        Alarm::new(AlarmKind::ReplicaDamaged, sentence, advice)
-    }
-
-    fn incomplete(&self, first: &str) -> Alarm {
-        let name = &self.name;
-        let sentence =
-            format!("The replica {name} is missing data, so some points in time cannot be restored from it.");
-        let advice = format!(
-            "First problem: {first}. If a file of the archive is damaged, run `{verify}`; the agent then copies the \
-             repaired file. If the data of a hold is missing, create a new replica, or release the hold. To see what \
-             the replica contains, run `{list}` with `--replica {name}`.",
-            verify = command!("verify --read-data --repair").on(ArchiveFlags::NONE),
-            list = command!("list").on(ArchiveFlags::NONE)
-        );
-        Alarm::new(AlarmKind::ReplicaDamaged, sentence, advice)
-    }
-}
-
-impl Facts {
-    /// Only the process that copies to the replicas has their alarms.
-    pub(super) fn keeps_replicas(&self) -> bool {
-        !matches!(self.phase, Phase::Standby | Phase::Absent)
     }
 }

@@ -1,5 +1,7 @@
 use eyrie_capture::flush::{Failure, FailureKind, Trouble};
-use eyrie_catalog::assessment::{Answer, DamagedFiles, EvidenceDepth, Finding, Judge, Limits};
+use eyrie_catalog::assessment::{
+    AlarmKind, Answer, Check, DamagedFiles, EvidenceDepth, Finding, Judge, Limits, Risk, StoreFault, Untested,
+};
 use eyrie_catalog::catalog::Past;
 use eyrie_catalog::default_restore::DefaultRestore;
 use eyrie_catalog::record::{CheckState, CheckedWrites, Collection, Unflushed, WriteCheck};
@@ -8,9 +10,10 @@ use eyrie_catalog::{
     Completeness, KeysNeeded, LostData, MissingData, Protection, Revision, Seq, SourceLoss, TimelineId, UnixMillis,
     Verdict,
 };
+use strum::VariantArray;
 
 use super::*;
-use crate::{JobResult, JobState};
+use crate::{Job, JobResult, JobState};
 
 const NOW: UnixMillis = UnixMillis(1_795_305_600_000);
 const MINUTE: u64 = 60_000;
@@ -46,7 +49,7 @@ fn healthy() -> Facts {
         restored_at_ms: None,
         row_log: None,
     };
-    let archive = ArchiveSummary { written_at: NOW, has_milvus: true, archives_objects: true, ..Default::default() };
+    let archive = ArchiveSummary { has_milvus: true, archives_objects: true, ..Default::default() };
     Facts {
         now: NOW,
         lag_limit_ms: 2 * MINUTE,
@@ -56,7 +59,8 @@ fn healthy() -> Facts {
         protection: Some(protection),
         is_archive_checked: true,
         archive: Some(archive),
-        source: Some(SourceReport::default()),
+        source: Some(SourceReport { is_settled: true, ..SourceReport::default() }),
+        has_receiver: true,
         ..Facts::default()
     }
 }
@@ -73,9 +77,15 @@ fn with_recorded(finding: Finding) -> Facts {
     facts
 }
 
+fn with_observed(check: Check, findings: impl IntoIterator<Item = Finding>) -> Facts {
+    let mut facts = healthy();
+    facts.observed.set(check, findings);
+    facts
+}
+
 fn with_job(job: Job, result: JobResult, is_retried: bool) -> Facts {
     let last = JobState { result, detail: Some("denied".into()), is_retried, ..JobState::default() };
-    Facts { jobs: vec![JobFacts { job, is_scheduled: true, last }], ..healthy() }
+    Facts { jobs: vec![JobFacts { job, is_scheduled: true, is_inherited: false, last }], ..healthy() }
 }
 
 fn with_unflushed(behind_ms: u64) -> Facts {
@@ -111,7 +121,7 @@ fn with_dead_source(silence_ms: u64) -> Facts {
 
 fn with_finding() -> Facts {
     let finding = CriticalFinding { kind: "alarm", about: "a".into(), what: "NOSPACE".into(), next: "compact".into() };
-    Facts { source: Some(SourceReport { unreachable: None, findings: vec![finding] }), ..healthy() }
+    Facts { source: Some(SourceReport { unreachable: None, findings: vec![finding], is_settled: true }), ..healthy() }
 }
 
 fn with_replica(change: impl FnOnce(&mut ReplicaFacts)) -> Facts {
@@ -124,13 +134,20 @@ fn cause_of(kind: AlarmKind) -> Facts {
     // Long because it is a table.
     match kind {
         AlarmKind::ArchiveEmptied => Facts { archive_failure: Some(Finding::ArchiveEmptied("x".into())), ..healthy() },
-        AlarmKind::MilvusMoved => Facts { milvus_move: Some("x".into()), ..healthy() },
-        AlarmKind::NotLocked => Facts {
-            lock_faults: crate::assessment::judge_lock(eyrie_object_storage::bucket::LockEvidence::NotLocked, None)
-                .into_iter()
-                .collect(),
-            ..healthy()
-        },
+        AlarmKind::MilvusMoved => with_observed(Check::Locations, [Finding::MilvusMoved("x".into())]),
+        AlarmKind::MilvusUnreachable => with_observed(Check::Milvus, [Finding::MilvusSilent("x".into())]),
+        AlarmKind::LoginRejected => with_observed(Check::Milvus, [Finding::LoginRejected("x".into())]),
+        AlarmKind::SourceReplaced => with_recorded(Finding::Store(StoreFault::Older)),
+        AlarmKind::Untested => with_recorded(Finding::Untested(Untested::Never)),
+        AlarmKind::OpenRisk => Facts { has_receiver: false, ..healthy() },
+        AlarmKind::Undelivered => {
+            Facts { undelivered: vec![Finding::Undelivered { receiver: "a".into(), cause: "x".into() }], ..healthy() }
+        }
+        AlarmKind::NotLocked => with_observed(
+            Check::Lock(None),
+            crate::assessment::judge_lock(eyrie_object_storage::bucket::LockEvidence::NotLocked, None)
+                .map(Finding::NotLocked),
+        ),
         AlarmKind::ArchiveUnreachable => {
             Facts { archive_failure: Some(Finding::ArchiveUnreadable("x".into(), None)), ..healthy() }
         }
@@ -158,7 +175,7 @@ fn cause_of(kind: AlarmKind) -> Facts {
         }),
         AlarmKind::ReplicaBehind => with_replica(|replica| replica.behind_ms = 11 * MINUTE),
         AlarmKind::ReplicaDamaged => with_replica(|replica| replica.first_damage = Some("full/1".into())),
-        AlarmKind::ReplicaJobFailed => with_replica(|replica| replica.failed_jobs = [(Job::Expire, "x".into())].into()),
+        AlarmKind::ReplicaJobFailed => with_replica(|replica| replica.jobs = [(Job::Expire, Some("x".into()))].into()),
         AlarmKind::BucketDamaged => {
             let mut facts = with_job(Job::Bucket, JobResult::Damaged, false);
             facts.jobs[0].last.bucket_damage = Some(crate::BucketDamage::default());
@@ -197,9 +214,7 @@ fn cause_of(kind: AlarmKind) -> Facts {
         AlarmKind::JobsLate => with_waiting_job(61 * MINUTE, 61 * MINUTE),
         AlarmKind::JobFailed => with_job(Job::Expire, JobResult::Failed, true),
         AlarmKind::SourceLostData => with_loss(),
-        AlarmKind::MetadataOnly => {
-            Facts { archive: Some(ArchiveSummary::default()), has_seen_milvus: true, ..healthy() }
-        }
+        AlarmKind::MetadataOnly => Facts { risks: vec![Finding::Risk(Risk::MetadataOnly, String::new())], ..healthy() },
         AlarmKind::FlushFailed => {
             let collections = vec![Collection { id: 1, name: None }];
             let failure = Failure::new(FailureKind::Unreachable, "connection refused");
@@ -221,28 +236,32 @@ fn kinds(facts: &Facts) -> Vec<AlarmKind> {
 /// The events that are sent while each of these states lasts so many seconds.
 fn events(tracker: &mut NoticeTracker, states: &[(Facts, u64)]) -> Vec<&'static str> {
     let seconds = states.iter().flat_map(|(facts, secs)| (0..*secs).map(|_| Health::of(facts)));
-    let changes = seconds.zip(0..).flat_map(|(health, second)| tracker.update(&health, "e.yaml", second * 1000));
+    let changes = seconds.zip(0..).flat_map(|(health, second)| tracker.update(&health, second * 1000));
     changes.map(|change| change.event).collect()
 }
 
 #[test]
-fn each_cause_raises_its_alarm_alone_with_one_notice_at_each_end() {
+fn each_cause_fails_the_verdict_and_has_one_notice_at_each_end() {
     for &kind in AlarmKind::VARIANTS {
         let facts = cause_of(kind);
         assert_eq!(kinds(&facts), [kind]);
-        let Health { is_healthy, answers, assessment, .. } = Health::of(&facts);
-        assert_eq!(is_healthy, kind.level() == Level::Warning && answers.restore == Answer::Yes, "{kind:?}");
-        assert_eq!(assessment.answer_for(Judge::Status) == Answer::Yes, kind.is_about_agent(), "{kind:?}");
+        let Health { is_healthy, assessment, .. } = Health::of(&facts);
+        assert!(!is_healthy && assessment.answer_for(Judge::Status) != Answer::Yes, "{kind:?}");
 
-        let sent = events(&mut NoticeTracker::default(), &[(healthy(), 9), (facts, 60), (healthy(), 60)]);
-        let expected = kind.notices().map(|texts| vec![texts.event, texts.end_event]).unwrap_or_default();
-        assert_eq!(sent, expected, "{kind:?}");
+        let texts = notices::describe_notices(kind);
+        let states = [(healthy(), 9), (facts, 60 + texts.patience_ms / 1000), (healthy(), 60)];
+        assert_eq!(events(&mut NoticeTracker::default(), &states), [texts.event, texts.end_event], "{kind:?}");
     }
 }
 
 #[test]
-fn the_health_check_fails_while_the_queue_is_not_archived() {
-    assert!(!Health::of(&cause_of(AlarmKind::QueueNotArchived)).is_healthy);
+fn after_an_agent_on_another_machine_each_alarm_begins_again_or_ends() {
+    let mut tracker = NoticeTracker::default();
+    events(&mut tracker, &[(with_loss(), 9)]);
+    let mut tracker: NoticeTracker = serde_json::from_slice(&serde_json::to_vec(&tracker).unwrap()).unwrap();
+    tracker.inherit([(AlarmKind::Stopped, WHOLE_AGENT.into())]);
+    assert_eq!(events(&mut tracker, &[(with_loss(), 30)]), ["source-lost-data", "alarm-ended"]);
+    assert_eq!(events(&mut tracker, &[(healthy(), 30)]), ["alarm-ended"]);
 }
 
 #[test]
@@ -279,7 +298,7 @@ fn a_restore_with_a_receipt_pages_only_if_its_first_backup_takes_too_long() {
     assert_eq!(events(&mut NoticeTracker::default(), &[(facts.clone(), 60)]), [""; 0]);
 
     facts.now = UnixMillis(NOW.0 + 3_600_000);
-    assert_eq!(events(&mut NoticeTracker::default(), &[(facts, 60)]), ["never-backed-up"]);
+    assert_eq!(events(&mut NoticeTracker::default(), &[(facts, 60)]), ["never-backed-up", "restore-unverified"]);
 }
 
 #[test]
@@ -326,4 +345,11 @@ fn a_restart_neither_repeats_a_notice_nor_omits_its_end() {
     let starting = Facts { lag_limit_ms: 2 * MINUTE, ..Facts::default() };
     assert_eq!(events(&mut tracker, &[(starting, 30), (with_loss(), 30)]), [""; 0]);
     assert_eq!(events(&mut tracker, &[(healthy(), 30)]), ["alarm-ended"]);
+}
+
+#[test]
+fn flushes_that_fall_behind_their_limit_are_an_alarm() {
+    let limited = |behind_ms| Facts { max_unflushed: "60s".parse().ok(), ..with_unflushed(behind_ms) };
+    assert_eq!(kinds(&limited(2 * MINUTE)), []);
+    assert_eq!(kinds(&limited(5 * MINUTE)), [AlarmKind::RowsBehind]);
 }

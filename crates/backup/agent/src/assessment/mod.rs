@@ -4,13 +4,15 @@
 //! archive, store, replicas, agent ─▶ Examination ─▶ assess ─▶ words ─▶ Summary
 //! ```
 
-mod agent_page;
+mod agent;
 mod examination;
 mod locks;
 mod obstacles;
 mod place;
 mod releases;
 mod replicas;
+mod risks;
+mod shown;
 mod store;
 mod summary;
 mod words;
@@ -19,19 +21,19 @@ use eyrie_archive::config::Config;
 use eyrie_catalog::UnixMillis;
 use eyrie_catalog::assessment::{Assessment, Evidence, Limits, assess};
 
+pub use self::agent::{AgentState, AgentTrace};
 pub use self::examination::Examination;
 pub use self::locks::{advise_on_lock, describe_lock_fault, judge_lock};
 pub(crate) use self::obstacles::find_obstacles;
 pub use self::place::{SharedPlace, is_same_server};
 pub use self::releases::MilvusReleases;
 pub(crate) use self::releases::{find_last_drill, name_releases};
-pub use self::store::find_silent_milvus;
-pub(crate) use self::store::find_store_fault;
-pub use self::summary::{AgentState, ReplicaCopy, ShownFinding, ShownWarning, Situation, Summary};
-pub use self::words::{Advisor, describe, propose_recovery};
-pub(crate) use self::words::{
-    DOUBT_ADVICE, MOVED_ADVICE, UNNAMED_ADVICE, advise_on_drill, advise_on_rows, write_drill_flags,
-};
+pub(crate) use self::risks::find_risks;
+pub use self::risks::{advise_on_risk, describe_risk, propose_acceptance};
+pub use self::shown::{ShownFinding, ShownWarning};
+pub(crate) use self::store::{examine_milvus, find_store_fault};
+pub use self::summary::{ReplicaCopy, Situation, Summary};
+pub use self::words::{Advisor, advise_on_loss, describe, propose_recovery};
 
 /// The limits of a configuration, for a command that judges what the archive has, however old that is.
 pub fn limits_without_age(config: &Config) -> Limits {

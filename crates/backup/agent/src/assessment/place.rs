@@ -1,4 +1,4 @@
-//! Finds an archive that would be lost together with Milvus. That is a standing risk, not a finding.
+//! Finds an archive that would be lost together with Milvus. That is a standing risk.
 
 use std::fmt;
 use std::net::{IpAddr, ToSocketAddrs};

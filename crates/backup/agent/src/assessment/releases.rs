@@ -1,5 +1,6 @@
 //! Which release of Milvus is running, and whether a drill has restored a point in time of that release.
 
+use eyrie_catalog::assessment::{Finding, Untested};
 use std::collections::BTreeSet;
 
 use async_recursion::async_recursion as boxed;
@@ -44,6 +45,13 @@ impl MilvusReleases {
         }
         let Some(drill) = last.filter(|drill| drill.ok && !drill.has_doubt()) else { return Some(false) };
         drill.milvus_releases().map(|tested| *tested == self.names)
+    }
+
+    /// The finding that the last drill has passed with other releases. A failed or doubted drill is a finding of its own.
+    pub(crate) fn find_untested(&self, catalog: &Catalog) -> Option<Finding> {
+        let drill = find_last_drill(catalog).map(|drill| &drill.what).filter(|drill| drill.ok && !drill.has_doubt())?;
+        let tested = drill.milvus_releases().filter(|_| self.are_tested_by(Some(drill)) == Some(false))?;
+        Some(Finding::Untested(Untested::Release(name_releases(tested), name_releases(&self.names))))
     }
 
     async fn read_sessions(config: &Config, all_roots: &[Roots]) -> Result<Self> {

@@ -6,7 +6,7 @@ use eyrie_archive::{Archive, Result};
 use eyrie_capture::tail::continuity::find_other_history;
 use eyrie_catalog::Catalog;
 use eyrie_catalog::assessment::{Finding, StoreFault};
-use eyrie_restore::live::RunningMilvus;
+use eyrie_restore::live::{ApiState, RunningMilvus};
 use eyrie_source::etcd::Source;
 use eyrie_source::receipt::RestoreReceipt;
 
@@ -44,9 +44,13 @@ async fn compare(config: &Config, catalog: &Catalog, has_marker: bool) -> Result
     })
 }
 
-/// Whether the Milvus of `milvus.address` is silent. Its data says nothing about that, and its sessions outlive a crash.
-#[boxed]
-pub async fn find_silent_milvus(config: &Config) -> Option<Finding> {
+/// Sends Milvus a request with the configured login. Its data says nothing about its state, and its sessions outlive a crash.
+#[boxed(?Send)]
+pub(crate) async fn examine_milvus(config: &Config) -> Option<Finding> {
     let milvus = config.milvus.as_ref().filter(|milvus| milvus.address.is_some())?;
-    RunningMilvus(milvus).connect().await.err().map(Finding::MilvusSilent)
+    match RunningMilvus(milvus).check_api().await {
+        ApiState::Ready => None,
+        ApiState::Down(why) | ApiState::Failed(why) => Some(Finding::MilvusSilent(why)),
+        ApiState::Denied(why) => Some(Finding::LoginRejected(why)),
+    }
 }

@@ -4,29 +4,34 @@ use std::fmt;
 
 use eyrie_archive::config::Config;
 use eyrie_archive::wording::duration;
-use eyrie_catalog::assessment::{Answer, Answers, Assessment, EvidenceDepth, Finding, Judge, Question, Subject};
+use eyrie_catalog::assessment::{Answer, Answers, Assessment, EvidenceDepth, Finding, Judge, Question, Risk, Stop};
 use eyrie_catalog::catalog::Past;
 use eyrie_catalog::default_restore::DefaultRestore;
 use eyrie_catalog::reach::Reach;
 use eyrie_catalog::record::Drilled;
 use eyrie_catalog::{Catalog, Completeness, Protection, UnixMillis};
-use eyrie_text::{ArchiveFlags, byte_size, command, safe_text};
+use eyrie_text::{byte_size, command, safe_text};
 use serde::Serialize;
 
-use super::{Advisor, MilvusReleases, SharedPlace, describe, find_last_drill, name_releases};
-use crate::notify::describe_receiver;
+use super::risks::name_exposure;
+use super::{
+    Advisor, AgentState, MilvusReleases, ShownFinding, ShownWarning, describe, find_last_drill, name_releases,
+};
+use crate::notify::list_receivers;
 
 /// A drill's time stops being an estimate when the archive has grown by this factor, and by [`GROWTH_MIN_BYTES`].
 const GROWTH_FACTOR_MAX: u64 = 2;
 const GROWTH_MIN_BYTES: u64 = 64 << 20;
 /// The findings that the text lists for each question; the others are counted.
-const FINDINGS_SHOWN_MAX: usize = 3;
+const FINDINGS_SHOWN_MAX: usize = 5;
 
 /// The questions in the order and the words of the text.
-const QUESTIONS: [(Question, &str); 3] = [
+const QUESTIONS: [(Question, &str); 5] = [
     (Question::Restore, "The newest point can be restored"),
     (Question::History, "History and replicas are intact"),
     (Question::Milvus, "Milvus is well"),
+    (Question::Agent, "The backup keeps working"),
+    (Question::Risks, "Tested, and no risk is open"),
 ];
 
 /// Everything that a [`Summary`] is made from.
@@ -46,28 +51,12 @@ pub struct Situation<'a> {
     pub replicas: Vec<ReplicaCopy>,
     /// Whether a backup runs.
     pub agent: AgentState,
-    /// The agent's alarms that answer none of the questions, or that its alarms could not be read.
-    pub agent_warnings: Vec<ShownWarning>,
     /// What the schemas of the collections show about a later restore.
     pub obstacles: Vec<ShownWarning>,
-    /// What all copies share with Milvus.
-    pub shared_place: Option<SharedPlace>,
     /// The releases that Milvus runs.
     pub releases: MilvusReleases,
     /// Chooses the next steps.
     pub advisor: Advisor<'a>,
-}
-
-/// Whether an agent or a `tail` writes the archive.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum AgentState {
-    /// One does.
-    Running,
-    /// None does.
-    Stopped,
-    /// The archive cannot be read.
-    Unknown,
 }
 
 #[derive(Debug, Clone, Serialize)]
@@ -85,14 +74,16 @@ pub struct ReplicaCopy {
 /// The state of a backup in words and in figures.
 #[derive(Debug, Clone, Serialize)]
 pub struct Summary {
-    /// Whether all three answers are yes.
+    /// Whether all answers are yes.
     pub ok: bool,
     /// The result in one sentence.
     pub headline: String,
     pub answers: Answers,
     /// The open findings.
     pub findings: Vec<ShownFinding>,
-    /// What does not change an answer, but should be known: standing risks, and the agent's own alarms.
+    /// The standing risks that apply, and that the user has accepted.
+    pub accepted_risks: Vec<Risk>,
+    /// What does not change an answer, but should be known.
     pub warnings: Vec<ShownWarning>,
     /// The answers and the figures below, in words.
     pub lines: Vec<Line>,
@@ -119,34 +110,6 @@ pub struct Summary {
     pub notified: Vec<String>,
 }
 
-/// A finding with its words.
-#[derive(Debug, Clone, Serialize)]
-pub struct ShownFinding {
-    /// The name of its cause.
-    pub code: &'static str,
-    /// The most important question that it answers.
-    pub question: Question,
-    /// The finding's answer to that question.
-    pub answer: Answer,
-    /// What it is about.
-    pub subject: Subject,
-    /// How thorough its evidence is.
-    pub depth: EvidenceDepth,
-    /// What is wrong.
-    pub sentence: String,
-    /// What to do.
-    pub next: String,
-}
-
-/// A standing risk, or an alarm about the agent's own work.
-#[derive(Debug, Clone, Serialize)]
-pub struct ShownWarning {
-    /// What it is.
-    pub sentence: String,
-    /// What to do.
-    pub next: String,
-}
-
 /// One line of the text.
 #[derive(Debug, Clone, Serialize)]
 pub struct Line {
@@ -156,63 +119,11 @@ pub struct Line {
     pub text: String,
 }
 
-impl ShownFinding {
-    /// All findings of an assessment.
-    pub fn list(assessment: &Assessment, advisor: Advisor<'_>) -> Vec<Self> {
-        let show = |finding: &Finding| {
-            let (question, answer) = finding.main_effect();
-            let sentence = safe_text(&describe(finding));
-            let next = safe_text(&advisor.advise(finding));
-            Self {
-                code: finding.code(),
-                question,
-                answer,
-                subject: finding.subject(),
-                depth: finding.depth(),
-                sentence,
-                next,
-            }
-        };
-        assessment.findings.iter().map(show).collect()
-    }
-}
-
-impl ShownWarning {
-    /// An alarm about the agent's own work.
-    pub(super) fn of_agent_alarm(sentence: String) -> Self {
-        Self { sentence, next: "read the agent's log".into() }
-    }
-
-    /// The warning that the answers do not include what only the agent knows.
-    pub(super) fn of_silent_agent(config: &Config) -> Self {
-        let sentence = format!(
-            "the agent of this backup does not respond at {} (`agent.listen`), so the answers leave out lost files in \
-             Milvus's bucket, problems of etcd, and failed jobs",
-            config.agent.listen
-        );
-        let heal = command!("heal --dry-run").quote(&config.caller.flags);
-        Self { sentence, next: format!("run this command on the agent's machine, or check the bucket with {heal}") }
-    }
-
-    /// Points to a replica that has a backup, for a user whose archive cannot be read.
-    fn of_surviving_replica(replica: &ReplicaCopy) -> Option<Self> {
-        let sentence = format!("the replica {} has a backup up to {}", replica.name, replica.until_ms?.to_readable());
-        let next = "if the archive is lost, make that replica the archive before you back up again (docs/replicas.md)";
-        Some(Self { sentence, next: next.into() })
-    }
-
-    /// The warning about copies that would all be lost with Milvus, unless the user has accepted that.
-    pub fn of_shared_place(place: Option<SharedPlace>, catalog: &Catalog, flags: &ArchiveFlags) -> Option<Self> {
-        let place = place?;
-        if catalog.accepts_shared_place() || catalog.replica().is_some() {
-            return None;
-        }
-        let next = format!(
-            "add a replica on another server (docs/replicas.md). To accept this risk, run {}",
-            command!("acknowledge --shared-place").quote(flags)
-        );
-        Some(Self { sentence: format!("the archive is {place}"), next })
-    }
+/// Points to a replica that has a backup, for a user whose archive cannot be read.
+fn warn_of_surviving_replica(replica: &ReplicaCopy) -> Option<ShownWarning> {
+    let sentence = format!("the replica {} has a backup up to {}", replica.name, replica.until_ms?.to_readable());
+    let next = "if the archive is lost, make that replica the archive before you back up again (docs/replicas.md)";
+    Some(ShownWarning { sentence, next: next.into() })
 }
 
 impl Summary {
@@ -224,6 +135,7 @@ impl Summary {
             headline: situation.write_headline(),
             answers: assessment.answers,
             findings: ShownFinding::list(assessment, situation.advisor),
+            accepted_risks: assessment.accepted.clone(),
             warnings: situation.list_warnings(),
             lines: Vec::new(),
             rows_rpo_ms: protection.and_then(|known| known.rows_rpo_ms(now)),
@@ -239,7 +151,7 @@ impl Summary {
             archive: safe_text(&config.archive.url.to_string()),
             replicas: situation.replicas.clone(),
             agent: situation.agent,
-            notified: config.agent.notify.iter().map(describe_receiver).collect(),
+            notified: list_receivers(&config.agent),
         };
 
         let answers = QUESTIONS.map(|(question, label)| match summary.answers.get(question) {
@@ -253,14 +165,13 @@ impl Summary {
             ("Last tested", situation.describe_last_drill()),
             ("Copies", summary.describe_copies()),
             ("Agent", situation.describe_agent()),
-            (
-                "Notifications go to",
-                if summary.notified.is_empty() { NOBODY.into() } else { summary.notified.join(", ") },
-            ),
+            ("Notifications go to", situation.describe_receivers(&summary.notified)),
         ];
         let keys = situation.describe_keys().map(|keys| ("Private keys", keys));
-        summary.lines =
-            answers.into_iter().chain(figures).chain(keys).map(|(label, text)| Line { label, text }).collect();
+        let accepted: Vec<&str> = assessment.accepted.iter().map(|risk| risk.name()).collect();
+        let accepted = (!accepted.is_empty()).then(|| ("Accepted risks", accepted.join(", ")));
+        let lines = answers.into_iter().chain(figures).chain(keys).chain(accepted);
+        summary.lines = lines.map(|(label, text)| Line { label, text }).collect();
         summary
     }
 
@@ -277,8 +188,6 @@ impl Summary {
     }
 }
 
-const NOBODY: &str = "no receiver (set `agent.notify`)";
-
 impl Situation<'_> {
     fn write_headline(&self) -> String {
         let subject = if self.has_milvus() { "Milvus" } else { "The store" };
@@ -288,14 +197,50 @@ impl Situation<'_> {
             let finding = self.assessment.findings.iter().find(|finding| finding.effects().contains(&effect));
             finding.map(|finding| safe_text(&describe(finding))).unwrap_or_default()
         };
-        let safe = "The backup can be restored, but";
-        match (answers.restore, answers.milvus, answers.history) {
-            (Answer::No, ..) => format!("{subject} is NOT protected: {}.", first(Question::Restore)),
-            (Answer::Unknown, ..) => format!("{subject} MAY NOT be protected: {}.", first(Question::Restore)),
-            (_, Answer::No | Answer::Unknown, _) => format!("{safe} {}.", first(Question::Milvus)),
-            (_, _, Answer::No | Answer::Unknown) => format!("{safe} {}.", first(Question::History)),
+        // of equal answers, the last question counts
+        let worst =
+            [Question::History, Question::Agent, Question::Milvus].into_iter().max_by_key(|one| answers.get(*one));
+        match (answers.restore, worst.filter(|question| answers.get(*question) != Answer::Yes)) {
+            (Answer::No, _) => format!("{subject} is NOT protected: {}.", first(Question::Restore)),
+            (Answer::Unknown, _) => format!("{subject} MAY NOT be protected: {}.", first(Question::Restore)),
+            (_, Some(question)) => format!("The backup can be restored, but {}.", first(question)),
+            _ if answers.risks != Answer::Yes => self.name_risks(),
             _ if self.has_rows() => "Milvus is protected.".into(),
             _ => "The store's keys are protected. No Milvus is protected: the backup has no rows.".into(),
+        }
+    }
+
+    /// The headline of a backup that is in order, apart from its test and its standing risks.
+    fn name_risks(&self) -> String {
+        let mut exposures = Vec::new();
+        let mut untested = None;
+        let mut findings: Vec<&Finding> = self.assessment.findings.iter().collect();
+        findings.sort_by_key(|finding| if let Finding::Risk(risk, _) = finding { Some(*risk) } else { None });
+        for finding in findings {
+            match finding {
+                Finding::Risk(risk, _) => match name_exposure(*risk) {
+                    Some(exposure) if exposures.contains(&exposure) => {}
+                    Some(exposure) => exposures.push(exposure),
+                    None => return format!("Milvus is NOT protected: {}.", describe(finding)),
+                },
+                _ => untested = Some(safe_text(&describe(finding))),
+            }
+        }
+        let exposures = exposures.join(", or ");
+        match untested {
+            Some(why) if exposures.is_empty() => format!("Milvus MAY NOT be protected: {why}."),
+            Some(why) => format!("Milvus MAY NOT be protected: {why}. It is not protected against {exposures}."),
+            None => format!("Milvus is protected against mistakes, but not against {exposures}."),
+        }
+    }
+
+    fn describe_receivers(&self, configured: &[String]) -> String {
+        let report = self.catalog.and_then(Catalog::agent_report);
+        match report {
+            _ if !configured.is_empty() => configured.join(", "),
+            Some(report) if report.reported.poll_secs.is_some() => "no receiver, but a monitor polls the agent".into(),
+            Some(_) if self.config.source.endpoints.is_empty() => "not known without the configuration".into(),
+            _ => "no receiver (set `agent.notify`)".into(),
         }
     }
 
@@ -310,34 +255,8 @@ impl Situation<'_> {
     }
 
     fn list_warnings(&self) -> Vec<ShownWarning> {
-        let place = self
-            .catalog
-            .and_then(|catalog| ShownWarning::of_shared_place(self.shared_place, catalog, self.advisor.flags));
         let survivors = self.replicas.iter().filter(|_| self.catalog.is_none());
-        let survivors = survivors.filter_map(ShownWarning::of_surviving_replica);
-        survivors
-            .chain(self.agent_warnings.iter().chain(&self.obstacles).cloned())
-            .chain(self.warn_of_release())
-            .chain(place)
-            .collect()
-    }
-
-    /// A failed or doubted drill is a finding, and a backup without any drill says so.
-    fn warn_of_release(&self) -> Option<ShownWarning> {
-        let drill = &self.find_last_drill()?.what;
-        if drill.has_doubt() || self.is_release_tested() != Some(false) {
-            return None;
-        }
-
-        let sentence = format!(
-            "no restore was tested since the change from {} to {}",
-            name_releases(drill.milvus_releases().filter(|_| drill.ok)?),
-            name_releases(&self.releases.names)
-        );
-        Some(ShownWarning {
-            sentence,
-            next: format!("run {}, or wait for the agent's drill", command!("drill").quote(self.advisor.flags)),
-        })
+        survivors.filter_map(warn_of_surviving_replica).chain(self.obstacles.iter().cloned()).collect()
     }
 
     fn is_release_tested(&self) -> Option<bool> {
@@ -371,7 +290,7 @@ impl Situation<'_> {
 
     fn describe_reach(&self, reach: Option<Reach>) -> String {
         let Some(Reach { continuous_since_ms, oldest_ms }) = reach else {
-            return if self.agent == AgentState::Unknown { "not known" } else { "no point in time" }.into();
+            return if self.is_archive_unread() { "not known" } else { "no point in time" }.into();
         };
         let oldest = oldest_ms.to_readable();
         match continuous_since_ms {
@@ -381,6 +300,10 @@ impl Situation<'_> {
             Some(since_ms) => format!("any time since {}, and some times since {oldest}", since_ms.to_readable()),
             None => format!("some times since {oldest}"),
         }
+    }
+
+    fn is_archive_unread(&self) -> bool {
+        self.catalog.is_none()
     }
 
     fn find_last_drill(&self) -> Option<&Past<Drilled>> {
@@ -420,6 +343,9 @@ impl Situation<'_> {
                 let result = match self.is_release_tested() {
                     _ if !drill.what.ok => "FAILED".to_owned(),
                     _ if drill.what.has_doubt() => "copied everything, but the rows are UNKNOWN".to_owned(),
+                    _ if drill.what.scope.as_ref().is_some_and(|scope| scope.is_uncompared) => {
+                        "restored the files, but compared NO rows".to_owned()
+                    }
                     Some(true) => format!("succeeded, with {running}"),
                     Some(false) => format!("succeeded, but NOT with {running}"),
                     None if self.releases.names.is_empty() => "succeeded".to_owned(),
@@ -427,14 +353,16 @@ impl Situation<'_> {
                 };
                 format!("{} ({} ago), {result}", drill.at_ms.to_readable(), duration(self.now.since(drill.at_ms)))
             }
-            None if self.agent == AgentState::Unknown => "not known".into(),
+            None if self.is_archive_unread() => "not known".into(),
             None => "never".into(),
         }
     }
 
     fn describe_agent(&self) -> String {
         let seen = self.catalog.and_then(|catalog| catalog.current().seen);
+        let has_failed = self.assessment.findings.iter().any(|one| matches!(one, Finding::Stopped(Stop::Failed(_))));
         match (self.agent, seen) {
+            (AgentState::Running, _) if has_failed => "running, but its backup FAILS".into(),
             (AgentState::Running, _) => "running".into(),
             (AgentState::Stopped, Some(seen)) => {
                 format!("NOT running; the last backup ended {}", seen.at_ms.to_readable())
@@ -462,20 +390,16 @@ impl fmt::Display for Summary {
 
         for findings in self.findings.chunk_by(|one, other| one.question == other.question) {
             writeln!(f)?;
-            for finding in findings.iter().take(FINDINGS_SHOWN_MAX) {
-                writeln!(f, "Problem: {}.", finding.sentence)?;
+            for alike in
+                findings[..findings.len().min(FINDINGS_SHOWN_MAX)].chunk_by(|one, other| one.next == other.next)
+            {
+                alike.iter().try_for_each(|finding| writeln!(f, "Problem: {}.", finding.sentence))?;
+                writeln!(f, "  Next: {}.", alike[0].next)?;
             }
             if let more @ 1.. = findings.len().saturating_sub(FINDINGS_SHOWN_MAX) {
-                writeln!(f, "  and {more} more (--output json lists all)")?;
+                writeln!(f, "And {more} more (--output json lists all).")?;
             }
-            writeln!(f, "  Next: {}.", findings[0].next)?;
         }
         self.warnings.iter().try_for_each(|warning| write!(f, "\n{warning}"))
-    }
-}
-
-impl fmt::Display for ShownWarning {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "Warning: {}.\n  Next: {}.", self.sentence, self.next)
     }
 }

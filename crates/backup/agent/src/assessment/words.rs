@@ -3,26 +3,14 @@
 use eyrie_archive::point_in_time::format_at;
 use eyrie_archive::wording::{duration, plural};
 use eyrie_archive::write_checks::{advise_on_write_check, describe_write_check};
-use eyrie_catalog::assessment::{DamagedFiles, EvidenceDepth, Finding, ReplicaFault, StoreFault};
+use eyrie_catalog::assessment::{DamagedFiles, EvidenceDepth, Finding, ReplicaFault, Stop, StoreFault, Untested};
 use eyrie_catalog::record::{DrillCheck, Drilled, SegmentFault, SegmentFaultKind};
-use eyrie_catalog::{MissingData, Revision, SourceLoss, TimelineId, Verdict};
+use eyrie_catalog::{LossCause, MissingData, Revision, SourceLoss, TimelineId, Verdict};
 use eyrie_milvus_formats::object::is_of_snapshot;
+use eyrie_text::shell_word;
 use eyrie_text::{ArchiveFlags, ProposedCommand, command, command_name};
 
-/// What to do about [`Finding::MilvusMoved`].
-pub(crate) const MOVED_ADVICE: &str = concat!(
-    "Run `",
-    command_name!("init"),
-    "` with --replace. Or write Milvus's new addresses into the agent's configuration, and restart the agent"
-);
-
-/// What to do about [`Finding::CollectionsUnnamed`]. It introduces the command `backup acknowledge`.
-pub(crate) const UNNAMED_ADVICE: &str =
-    "Do not restart Milvus yet. If you need the rows, first copy them to a new collection with a client. Then run";
-
-/// What to do about [`Finding::NotUnderstood`]. It introduces the command `backup drill`.
-pub(crate) const DOUBT_ADVICE: &str = "keep the backup running: it copies everything. Upgrade Eyrie to a release that knows this Milvus; if only a \
-     message is named, a flush of its collection is enough. Then run";
+use super::{advise_on_risk, describe_risk, propose_acceptance};
 
 /// What the next step depends on, beside the finding.
 #[derive(Debug, Clone, Copy)]
@@ -39,13 +27,15 @@ pub struct Advisor<'a> {
 
 /// A finding as a sentence without a full stop.
 pub fn describe(finding: &Finding) -> String {
+    // Long because it is a table.
     match finding {
         Finding::ArchiveEmptied(cause) => format!("the archive was emptied, or its disk is not mounted: {cause}"),
         Finding::ArchiveUnreadable(error, _) => format!("the archive cannot be read: {error}"),
         Finding::CatalogDamaged(damage) => damage.to_string(),
         Finding::FilesDamaged(files) => files.to_string(),
         Finding::FilesUnchecked(text) | Finding::BucketDamaged(text) | Finding::NotUnderstood(text) => text.clone(),
-        Finding::NewestIncomplete(_) => "the newest revision cannot be restored completely".into(),
+        Finding::NewestIncomplete(newest) => format!("the newest revision, {}, {newest}", newest.revision),
+        Finding::NoArchive => "there is no archive at this address".into(),
         Finding::NeverBackedUp => "no revision of the current timeline can be restored completely".into(),
         Finding::ObjectsNotArchived => "Milvus's bucket is configured, but the archive has only metadata".into(),
         Finding::QueueNotArchived(_) => "the newest writes in Milvus's message queue are not archived".into(),
@@ -70,6 +60,7 @@ pub fn describe(finding: &Finding) -> String {
         Finding::Replica { name, fault } => describe_replica(name, fault),
         Finding::NotLocked(fault) => super::describe_lock_fault(fault),
         Finding::Store(fault) => describe_store(fault),
+        Finding::SourceLost { loss, .. } if loss.cause == LossCause::Dropped => "most collections were dropped".into(),
         Finding::SourceLost { .. } => "most of the data in etcd is gone".into(),
         Finding::CollectionsUnnamed(ids) => format!(
             "Milvus has kept writing to a collection (ID {}) whose key was deleted from etcd. The next start of Milvus \
@@ -81,6 +72,35 @@ pub fn describe(finding: &Finding) -> String {
         Finding::QueueGap { after_ms, cause, .. } => {
             format!("the message queue lost messages after {after_ms}, so Milvus may have lost writes: {cause}")
         }
+        Finding::LoginRejected(why) => {
+            format!("Milvus rejects the configured login, so drills and restores of collections fail ({why})")
+        }
+        Finding::ClusterCritical { what, .. } => format!("etcd has a critical problem: {what}"),
+        Finding::Stopped(stop) => describe_stop(stop),
+        Finding::JobsLate { jobs, .. } => format!("scheduled jobs are overdue: {}", jobs.join(", ")),
+        Finding::JobFailed { job, replica: None, cause } => format!("the job {job} failed: {cause}"),
+        Finding::JobFailed { job, replica: Some(name), cause } => {
+            format!("the job {job} failed on the replica {name}: {cause}")
+        }
+        Finding::LogicalIncomplete(cause) => format!("the last logical backup is incomplete: {cause}"),
+        Finding::FlushFailed { effect, .. } => {
+            format!("a restore may lose more than `milvus.max-unflushed` allows: {effect}")
+        }
+        Finding::FlushesOverdue(collections) => format!(
+            "Milvus has not flushed for longer than usual, so a restore would lose the last inserts and deletes of \
+             {collections}"
+        ),
+        Finding::Unverified => "the archive was not verified on time".into(),
+        Finding::Undelivered { receiver, cause } => format!("notifications do not reach {receiver}: {cause}"),
+        Finding::Untested(Untested::Never) => "no restore was tested yet".into(),
+        Finding::Untested(Untested::ByEarlierRelease) => "no restore was tested since the upgrade of Eyrie".into(),
+        Finding::Untested(Untested::KeysChanged) => "no restore was tested since the archive has got other keys".into(),
+        Finding::Untested(Untested::NotCompared) => "the last drill could compare no rows with Milvus".into(),
+        Finding::Untested(Untested::Release(tested, running)) => {
+            format!("no restore was tested since the change from {tested} to {running}")
+        }
+        Finding::Risk(risk, detail) => describe_risk(*risk, detail),
+        Finding::OfLaterRelease => "the agent has a finding that this release of Eyrie does not know".into(),
     }
 }
 
@@ -96,11 +116,13 @@ pub fn propose_recovery(loss: &SourceLoss) -> ProposedCommand {
 impl Advisor<'_> {
     /// The next step for a finding, without a full stop.
     pub fn advise(&self, finding: &Finding) -> String {
+        // Long because it is a table.
         match finding {
             Finding::ArchiveEmptied(_) => format!(
                 "mount the disk, or put the archive's files back. If only the catalog is lost, run {}",
                 command!("rebuild").quote(self.flags)
             ),
+            Finding::ArchiveUnreadable(_, Some(advice)) => advice.on(self.flags),
             Finding::ArchiveUnreadable(..) => "check the archive's server, and its address and credentials".into(),
             Finding::CatalogDamaged(_) => {
                 format!("run {}, which says what is lost", command!("verify").quote(self.flags))
@@ -108,6 +130,7 @@ impl Advisor<'_> {
             Finding::FilesDamaged(files) => advise_on_files(files, self.flags),
             Finding::FilesUnchecked(_) => "run this command again".into(),
             Finding::NewestIncomplete(newest) => self.advise_on_point(newest).unwrap_or_else(|| self.archive_again()),
+            Finding::NoArchive => format!("check the archive's address. If it is right, {}", self.catch_up()),
             Finding::NeverBackedUp
             | Finding::ObjectsNotArchived
             | Finding::Behind { .. }
@@ -117,9 +140,17 @@ impl Advisor<'_> {
             Finding::KeyUnknown => {
                 format!("run {} with an --identity for each of your private keys", command!("drill").quote(self.flags))
             }
-            Finding::NotUnderstood(_) => format!("{DOUBT_ADVICE} {}", command!("drill").quote(self.flags)),
+            Finding::NotUnderstood(_) => format!(
+                "keep the backup running: it copies everything. Upgrade Eyrie to a release that knows this Milvus; if \
+                 only a message is named, a flush of its collection is enough. Then run {}",
+                command!("drill").quote(self.flags)
+            ),
             Finding::DrillFailed(drill) => advise_on_drill(&drill.what, self.flags),
-            Finding::MilvusMoved(_) => MOVED_ADVICE.into(),
+            Finding::MilvusMoved(_) => format!(
+                "run `{}` with --replace. Or write Milvus's new addresses into the agent's configuration, and restart \
+                 the agent",
+                command_name!("init")
+            ),
             Finding::MilvusSilent(_) => format!(
                 "start Milvus, or correct `milvus.address`. If Milvus does not start, run {}, which finds out what is lost",
                 command!("recover").quote(self.flags)
@@ -133,17 +164,43 @@ impl Advisor<'_> {
                     command!("heal --dry-run").quote(self.flags)
                 )
             }
-            Finding::SourceLost { loss, .. } => format!(
-                "{loss}. To get that data back, run {}. If clients have dropped collections, {} shows how to restore them \
-                 without a stop. If the loss was intended, run {}",
-                propose_recovery(loss).quote(self.flags),
-                command!("history").quote(self.flags),
+            Finding::SourceLost { loss, .. } => format!("{loss}. {}", advise_on_loss(loss, self.flags)),
+            Finding::CollectionsUnnamed(_) => format!(
+                "do not restart Milvus yet. If you need the rows, first copy them to a new collection with a client. \
+                 Then run {}",
                 command!("acknowledge").quote(self.flags)
             ),
-            Finding::CollectionsUnnamed(_) => format!("{UNNAMED_ADVICE} {}", command!("acknowledge").quote(self.flags)),
-            Finding::SegmentFaults { .. } | Finding::WritesUnconfirmed(_) => {
-                advise_on_rows(finding, self.flags).unwrap_or_default()
+            Finding::SegmentFaults { faults, before } => advise_on_faults(faults, *before, self.flags),
+            Finding::WritesUnconfirmed(check) => advise_on_write_check(check, self.flags),
+            Finding::LoginRejected(_) => format!(
+                "set MILVUS_PASSWORD to the present password, and run your `{}` command again with --replace. Or \
+                 correct `milvus.user` and `milvus.password`",
+                command_name!("init")
+            ),
+            Finding::ClusterCritical { next, .. } | Finding::FlushFailed { next, .. } => next.clone(),
+            Finding::Stopped(stop) => advise_on_stop(stop).into(),
+            Finding::JobsLate { running: Some(job), .. } => format!("wait for the job {job}, or restart the agent"),
+            Finding::JobsLate { .. } => "restart the agent".into(),
+            Finding::JobFailed { .. } | Finding::LogicalIncomplete(_) => {
+                "fix the cause. The agent runs the job again; the console can run it now".into()
             }
+            Finding::FlushesOverdue(_) => {
+                "flush these collections in Milvus. If that does not help, read the logs of Milvus's data nodes".into()
+            }
+            Finding::Unverified => format!("run {}", command!("verify --sample 5%").quote(self.flags)),
+            Finding::Undelivered { .. } => {
+                "start the receiver, or correct `agent.notify` and restart the agent. The notifications wait".into()
+            }
+            Finding::Untested(Untested::NotCompared) => {
+                format!("once Milvus works, run {}, which names the cause", command!("drill").quote(self.flags))
+            }
+            Finding::Untested(_) => format!("run {}", command!("drill").quote(self.flags)),
+            Finding::Risk(risk, _) => format!(
+                "{}. To accept this risk, run {}",
+                advise_on_risk(*risk, self.flags),
+                propose_acceptance(&[risk.name()]).quote(self.flags)
+            ),
+            Finding::OfLaterRelease => "use the agent's release of Eyrie for this command".into(),
             Finding::QueueGap { after_ms, .. } => format!(
                 "check that Milvus has the rows written around that time, then run {}. A restore with --at {after_ms} \
                  has all writes up to then, and none after",
@@ -209,22 +266,53 @@ impl Advisor<'_> {
         } else if self.is_backup_running {
             "wait for the running backup. If nothing changes, read its log".into()
         } else {
-            format!("start the agent (`eyrie agent`), or {}", self.archive_again())
+            let config = self.flags.config_file().map(|file| format!(" --config {}", shell_word(file)));
+            format!("start the agent (`eyrie agent{}`), or {}", config.unwrap_or_default(), self.archive_again())
         }
     }
 }
 
-/// What to do about rows that Milvus has stored wrongly or is missing; `None` for any other finding.
-pub(crate) fn advise_on_rows(finding: &Finding, flags: &ArchiveFlags) -> Option<String> {
-    match finding {
-        Finding::SegmentFaults { faults, before } => Some(advise_on_faults(faults, *before, flags)),
-        Finding::WritesUnconfirmed(check) => Some(advise_on_write_check(check, flags)),
-        _ => None,
+/// What to do about a large loss, in sentences without the last full stop. The step that loses the least comes first.
+pub fn advise_on_loss(loss: &SourceLoss, flags: &ArchiveFlags) -> String {
+    let rollback = propose_recovery(loss).quote(flags);
+    let accept = format!("If the loss was intended, run {}", command!("acknowledge").quote(flags));
+    if loss.cause != LossCause::Dropped {
+        return format!("To get that data back, run {rollback}. {accept}");
+    }
+    format!(
+        "To restore a collection into the running Milvus, run {}; {} lists the dropped collections. {accept}. Only if \
+         all later writes should be undone too, run {rollback}",
+        command!("restore --collection NAME --at before-drop").quote(flags),
+        command!("history").quote(flags)
+    )
+}
+
+fn describe_stop(stop: &Stop) -> String {
+    match stop {
+        Stop::Unread => "the archive has not been read yet".into(),
+        Stop::Starting => "the backup is starting, and has not caught up with etcd yet".into(),
+        Stop::Failed(cause) => format!("the agent runs, but backs up nothing: {cause}"),
+        Stop::Ended => "the agent is not running".into(),
+        Stop::Silent(since) => format!(
+            "the agent has written nothing since {}: it has ended, or cannot reach etcd or the archive",
+            since.to_readable()
+        ),
+        Stop::NoReport => "the running backup is of an earlier release, which does not store its alarms".into(),
+    }
+}
+
+fn advise_on_stop(stop: &Stop) -> &'static str {
+    match stop {
+        Stop::Unread | Stop::Starting => "if this continues, read the agent's log",
+        Stop::Failed(_) => "fix that cause. The agent keeps trying",
+        Stop::Ended => "start the agent (docs/agent.md)",
+        Stop::Silent(_) => "read the agent's log, and start the agent if it has ended (docs/agent.md)",
+        Stop::NoReport => "restart the agent with this release (docs/upgrade.md)",
     }
 }
 
 /// The flags with which a drill repeats a failed one, so that its success closes the finding.
-pub(crate) fn write_drill_flags(failed: &Drilled) -> Vec<String> {
+fn write_drill_flags(failed: &Drilled) -> Vec<String> {
     let mut flags = Vec::new();
     if let Some(scope) = failed.scope.as_ref().filter(|scope| !scope.is_newest) {
         flags.extend(["--timeline".into(), scope.timeline.to_string(), "--at".into(), failed.revision.to_string()]);
@@ -242,7 +330,7 @@ pub(crate) fn write_drill_flags(failed: &Drilled) -> Vec<String> {
 }
 
 /// What closes the finding of a failed drill.
-pub(crate) fn advise_on_drill(failed: &Drilled, flags: &ArchiveFlags) -> String {
+fn advise_on_drill(failed: &Drilled, flags: &ArchiveFlags) -> String {
     let drill = command!("drill").and(write_drill_flags(failed).iter().map(String::as_str)).quote(flags);
     let mut advice = match failed.scope.as_ref().and_then(|scope| scope.advice.as_ref()) {
         Some(own) => format!("{}. Then run {drill}", own.on(flags)),
@@ -264,7 +352,9 @@ fn advise_on_files(files: &DamagedFiles, flags: &ArchiveFlags) -> String {
     } else if files.depth == EvidenceDepth::Lookup {
         format!("find out what deletes or changes the archive's files, and run {repair}")
     } else {
-        format!("run {}", command!("verify --read-data --repair").quote(flags))
+        let repair = command!("verify --read-data --repair").quote(flags);
+        let rest = ". A file without an intact copy is reported until the retention deletes it";
+        format!("run {repair}{}", if files.affects_newest { "" } else { rest })
     }
 }
 
@@ -275,6 +365,10 @@ fn describe_replica(name: &str, fault: &ReplicaFault) -> String {
         ReplicaFault::Behind(Some(behind_ms)) => {
             format!("the replica {name} is {} behind the archive", duration(*behind_ms))
         }
+        ReplicaFault::Failing(cause) => format!("the replica {name} is behind the archive, since copies fail: {cause}"),
+        ReplicaFault::Incomplete(what) => {
+            format!("the replica {name} is missing data, so some points in time cannot be restored from it: {what}")
+        }
         ReplicaFault::OtherArchive => format!("the address of the replica {name} has another archive"),
         ReplicaFault::Damaged(what) => format!("the replica {name} is damaged: {what}"),
     }
@@ -283,6 +377,12 @@ fn describe_replica(name: &str, fault: &ReplicaFault) -> String {
 fn advise_on_replica(name: &str, fault: &ReplicaFault, is_backup_running: bool, flags: &ArchiveFlags) -> String {
     match fault {
         ReplicaFault::Unreadable(_) => "check the replica's server, and its address and credentials".into(),
+        ReplicaFault::Failing(_) => "fix that cause. The agent keeps trying".into(),
+        ReplicaFault::Incomplete(_) => format!(
+            "if a file of the archive is damaged, run {}; the agent then copies the repaired file. If the data of a hold \
+             is missing, create a new replica, or release the hold",
+            command!("verify --read-data --repair").quote(flags)
+        ),
         ReplicaFault::OtherArchive => "keep that archive, and give the replica an empty bucket or folder".into(),
         ReplicaFault::Behind(_) if is_backup_running => "read the agent's log, which says why it has not copied".into(),
         ReplicaFault::Behind(_) => format!("run {}", command!("copy").on_named_archive().quote(flags)),
@@ -303,7 +403,6 @@ fn describe_store(fault: &StoreFault) -> String {
             .into(),
         StoreFault::Older => "etcd has older data than the archive".into(),
         StoreFault::Replaced(cause) => format!("etcd has other data than the archive: {cause}"),
-        StoreFault::Unhealthy(problem) => problem.clone(),
     }
 }
 
@@ -329,7 +428,6 @@ fn advise_on_store(fault: &StoreFault, flags: &ArchiveFlags) -> String {
             "do not start Milvus on this etcd, and check its data directory and its address. If the data is lost, run \
              {recover}. If you have restored an earlier state on purpose, start the agent, or run {take}"
         ),
-        StoreFault::Unhealthy(_) => "run `eyrie doctor`, which names the command that helps".into(),
     }
 }
 

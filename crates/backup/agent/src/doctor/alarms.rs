@@ -22,7 +22,7 @@ pub fn source_check(config: Config) -> SourceCheck {
             let (config, expected) = &*shared;
             let client = match config.source().and_then(|source| source.client()) {
                 Ok(client) => client,
-                Err(error) => return SourceReport { unreachable: Some(error.what()), findings: Vec::new() },
+                Err(error) => return SourceReport { unreachable: Some(error.what()), ..SourceReport::default() },
             };
             let configured: Vec<String> = client.endpoints.iter().map(|endpoint| endpoint.typed().to_owned()).collect();
             let mut seen = observe(client, Members::ListedIfMore, None).await;
@@ -56,5 +56,6 @@ fn report(seen: &Observations, expected: &mut BTreeSet<String>) -> SourceReport 
         findings: critical
             .map(|one| CriticalFinding { kind: one.kind, about: one.about, what: one.what, next: one.then })
             .collect(),
+        is_settled: false,
     }
 }

@@ -1,16 +1,22 @@
-//! Whether the configured backup can be restored.
+//! The findings of `status`.
 
-use crate::assessment::{Advisor, AgentState, Examination, assess_without_age, describe};
 use eyrie_archive::config::Config;
 use eyrie_archive::{Archive, ErrorKind};
-use eyrie_catalog::assessment::{Answer, Judge};
+use eyrie_catalog::UnixMillis;
+use eyrie_catalog::assessment::{AlarmKind, Answer, Level, assess};
 use eyrie_object_storage::crypto::Identities;
 
 use super::rules::{Finding, Severity};
+use crate::assessment::{Advisor, AgentState, Examination, ShownFinding, limits_with_age};
 
-/// The findings about the newest point in time. There are none before the first backup, when `doctor` checks its settings.
+/// There are none before the first backup, when `doctor` checks its settings. `doctor` has just examined the store itself.
 pub(super) async fn examine(config: &Config) -> Vec<Finding> {
-    let examined = async { Examination::of_archive(&Archive::open(config, &Identities::default())?).await };
+    let examined = async {
+        let archive = Archive::open(config, &Identities::default())?;
+        let mut examination = Examination::of_archive(&archive).await?;
+        examination.complete(config, &archive, false).await;
+        Ok::<_, eyrie_archive::Error>(examination)
+    };
     let examination = match examined.await {
         Err(error) if error.kind == ErrorKind::NoArchive => return Vec::new(),
         examined => examined.unwrap_or_else(|error| Examination::of_failure(&error)),
@@ -22,13 +28,18 @@ pub(super) async fn examine(config: &Config) -> Vec<Finding> {
         is_replica: examination.catalog().is_some_and(|catalog| catalog.replica().is_some()),
     };
 
-    let assessment = assess_without_age(config, &examination.evidence);
-    let findings = assessment.findings_for(Judge::Backup).map(|finding| Finding {
-        severity: if finding.main_effect().1 == Answer::No { Severity::Critical } else { Severity::Warning },
+    let assessment = assess(&examination.evidence, &limits_with_age(config), UnixMillis::now());
+    let mut findings = ShownFinding::list(&assessment, advisor);
+    findings.retain(|finding| !matches!(finding.kind, AlarmKind::SourceUnreachable | AlarmKind::ClusterCritical));
+    let show = |finding: ShownFinding| Finding {
+        severity: match (finding.level, finding.answer) {
+            (Level::Critical, Answer::No) => Severity::Critical,
+            _ => Severity::Warning,
+        },
         kind: "backup",
         about: "backup".into(),
-        what: describe(finding),
-        then: advisor.advise(finding),
-    });
-    findings.collect()
+        what: finding.sentence,
+        then: finding.next,
+    };
+    findings.into_iter().map(show).collect()
 }

@@ -1,12 +1,13 @@
 //! Queries the members and inspects this machine. Read-only; a member that does not respond is an observation too.
 
+use futures::future::join_all;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
-use eyrie_api::client::{Address, CallError, Client, Config, Deadline, Page, Repeat, page};
+use eyrie_api::client::{Address, CallError, Client, Config, Deadline, Page, Repeat, page, read_certificate};
 use eyrie_api::etcdserverpb::alarm_request::AlarmAction;
 use eyrie_api::etcdserverpb::{AlarmRequest, AlarmType, Member, MemberListRequest, StatusRequest};
 use eyrie_archive::config::{Config as BackupConfig, SourceSection};
@@ -35,7 +36,7 @@ pub(super) enum Members {
     ListedIfMore,
 }
 
-/// Inspects members. With the `root` of a Milvus, also that and this machine.
+/// Inspects members. With the `root` of a Milvus, also that, this machine and the certificates between members.
 pub(super) async fn observe(mut config: Config, which: Members, root: Option<&str>) -> Observations {
     let mut seen = Observations { now_secs: UnixMillis::now().0 / 1000, ..Observations::default() };
     seen.machine = (std::thread::available_parallelism().map_or(0, usize::from), memory_bytes());
@@ -63,6 +64,9 @@ pub(super) async fn observe(mut config: Config, which: Members, root: Option<&st
     };
     let active_alarms;
     ((active_alarms, seen.milvus, seen.metadata), seen.members) = tokio::join!(of_cluster, members(&config));
+    if root.is_some() {
+        seen.peer_certificates = read_peer_certificates(&seen.listed).await;
+    }
     seen.are_alarms_unknown = active_alarms.is_none();
     seen.alarms = active_alarms.unwrap_or_default();
     seen
@@ -107,6 +111,13 @@ async fn members(config: &Config) -> Vec<ObservedMember> {
     let mut members = asked.join_all().await;
     members.sort_by_key(|(place, _)| *place);
     members.into_iter().map(|(_, member)| member).collect()
+}
+
+/// A member logs each such connection as rejected, so the agent's frequent checks make none.
+async fn read_peer_certificates(listed: &[Listed]) -> Vec<(String, i64)> {
+    let urls = listed.iter().take(MEMBERS_MAX).flat_map(|member| &member.peer_urls);
+    let read = async |url: &String| Some((url.clone(), ends(&read_certificate(&Address::new(url), LIMIT).await?)?));
+    join_all(urls.filter(|url| Address::new(*url).is_secure()).map(read)).await.into_iter().flatten().collect()
 }
 
 pub(super) fn deadline() -> Deadline {

@@ -15,6 +15,8 @@ pub struct Observations {
     pub members: Vec<ObservedMember>,
     /// The cluster's member list; empty if no member returned it.
     pub listed: Vec<Listed>,
+    /// The peer URLs that have shown a certificate, each with its expiry in Unix seconds.
+    pub peer_certificates: Vec<(String, i64)>,
     /// Active alarms: member id and type.
     pub alarms: Vec<(u64, String)>,
     /// No member has returned the list of alarms.

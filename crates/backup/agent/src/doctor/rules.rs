@@ -96,6 +96,9 @@ pub fn findings(seen: &Observations) -> Vec<Finding> {
         found.all.extend(other_store::finding(member));
         found.of_member(member, seen.now_secs);
     }
+    for (url, ends) in &seen.peer_certificates {
+        found.certificate(url, (ends - seen.now_secs).div_euclid(DAY_SECS));
+    }
     found.of_differences(seen);
     found.of_alarms(seen);
     found.all.extend(quorum::finding(seen, is_migrating));
@@ -201,6 +204,11 @@ impl Findings<'_> {
     }
 
     fn of_metrics(&mut self, about: &str, status: &MemberStatus, metrics: &Metrics, now_secs: i64) {
+        if metrics.get("eyrie_ignores_disaster_recovery") == Some(1.0) {
+            let what = "The chart's disasterRecovery is set, but takes no snapshots with Eyrie's image";
+            let then = "Use Eyrie's backup (docs/kubernetes.md), and turn disasterRecovery off";
+            self.add(Severity::Warning, "no-snapshots", about, what, then);
+        }
         let often = |histogram| metrics.below(histogram, 0.99).filter(|(_, events)| *events >= EVENTS_MIN);
         let disk = format!(
             "Put the data directory on its own SSD or NVMe disk, without objects, logs or other databases. Test the \

@@ -57,6 +57,7 @@ fn healthy() -> Observations {
         learner: false,
     };
     Observations {
+        peer_certificates: Vec::new(),
         now_secs: NOW,
         members: (1..=3).map(member).collect(),
         listed: (1..=3).map(listed).collect(),
@@ -165,6 +166,12 @@ fn each_fault_has_its_finding() {
         (Box::new(|seen| seen.members[1].metrics = metrics("process_open_fds 1000\n")), Warning, "open-files"),
         (Box::new(|seen| seen.members[1].certificate_ends = Some(NOW + 5 * DAY_SECS)), Warning, "certificate-expires"),
         (Box::new(|seen| seen.members[1].certificate_ends = Some(NOW - DAY_SECS)), Critical, "certificate-expired"),
+        (Box::new(|seen| seen.peer_certificates.push(("a".into(), NOW - DAY_SECS))), Critical, "certificate-expired"),
+        (
+            Box::new(|seen| seen.members[1].metrics = metrics("eyrie_ignores_disaster_recovery 1\n")),
+            Warning,
+            "no-snapshots",
+        ),
         (Box::new(|seen| seen.members[1].clock_ahead_secs = Some(30.0)), Warning, "clocks"),
         (Box::new(|seen| seen.are_alarms_unknown = true), Warning, "alarms-unknown"),
         (Box::new(|seen| seen.alarms.push((7, "NOSPACE".into()))), Critical, "alarm"),

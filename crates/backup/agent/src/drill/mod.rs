@@ -17,6 +17,7 @@ mod report;
 mod scheduled;
 mod store;
 
+use eyrie_object_storage::ids;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -80,6 +81,8 @@ pub struct DrillRequest {
     pub command: Option<String>,
     /// Starts a Milvus on the point in time, without a copy of its objects. Excludes `objects_to`.
     pub milvus: Option<MilvusCommand>,
+    /// Whether the private key is another file than the agent's.
+    pub has_own_key: bool,
     /// The configuration whose running Milvus is compared with the newest state of the archive.
     pub compare_with: Option<Config>,
     /// Time limit of the command, of the start of Milvus, and of each collection in it.
@@ -101,6 +104,7 @@ impl DrillRequest {
             objects_to: None,
             command: None,
             milvus: None,
+            has_own_key: false,
             compare_with: None,
             command_limit: DRILL_COMMAND_LIMIT,
             invocation: Invocation { renderer: Renderer::untyped(Operation::Drill, &[]), ..Invocation::default() },
@@ -233,6 +237,7 @@ impl Drill<'_> {
         let current = self.catalog.current();
         let timeline = report.timeline.or(timeline.ok()).unwrap_or(current.id);
         let names_newest = timeline == current.id && report.revision == current.newest_revision();
+        let agent_host = self.catalog.agent_report().and_then(|report| ids::host_and_pid(&report.agent));
         DrillScope {
             timeline,
             // a difference from the running Milvus is about the newest point in time, whichever one was restored
@@ -241,6 +246,11 @@ impl Drill<'_> {
             archive_bytes: self.catalog.totals().bytes,
             milvus_releases: report.milvus_releases.clone(),
             has_doubt: report.has_doubt(),
+            is_uncompared: report.is_uncompared(),
+            is_without_milvus: request.compare_with.is_none(),
+            recipients: Some(self.catalog.sealed_to().to_vec()),
+            is_elsewhere: request.has_own_key && agent_host.is_some_and(|(host, _)| host != ids::host()),
+            is_copied: false,
             advice: report
                 .remedy
                 .as_ref()
@@ -274,7 +284,7 @@ impl Drill<'_> {
                 report.wrong.push(format!("{}. Next: {}", describe(finding), advisor.advise(finding)));
             }
         }
-        report.ok = report.wrong.is_empty() && !report.has_doubt();
+        report.ok = report.wrong.is_empty() && !report.has_doubt() && !report.is_uncompared();
     }
 
     /// Compares the collections whose turn it is. A drill that does not passes the turn on unchanged.

@@ -157,6 +157,11 @@ impl DrillReport {
         self.warnings.iter().any(Warning::is_doubt)
     }
 
+    /// Whether the drill should have compared rows, and Milvus has not let it.
+    pub fn is_uncompared(&self) -> bool {
+        self.has_passed && self.comparison.as_ref().is_some_and(ComparisonReport::is_blocked)
+    }
+
     /// Whether only a doubt keeps the drill from being a success.
     pub fn is_unknown(&self) -> bool {
         self.has_passed && self.wrong.is_empty() && self.has_doubt()
@@ -223,6 +228,9 @@ impl fmt::Display for DrillReport {
         let secs = |ms: Option<u64>| ms.map_or("-".into(), |ms| format!("{:.1} s", ms as f64 / 1000.0));
         let verdict = match (self.ok, self.lacks_key) {
             _ if self.is_unknown() => "The drill has copied everything, but whether the rows are right is UNKNOWN.",
+            _ if self.is_uncompared() && self.wrong.is_empty() => {
+                "The drill has restored the files, but the rows are UNTESTED: Milvus has not let it compare them."
+            }
             (true, _) if self.comparison.as_ref().is_some_and(ComparisonReport::has_compared_none) => {
                 "The drill succeeded, but NO COLLECTION WAS COMPARED with the running Milvus."
             }

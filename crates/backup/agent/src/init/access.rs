@@ -18,14 +18,20 @@ pub(super) fn choose_access(
     milvus: &Milvus,
     installed: &AgentFiles,
     login: Option<Login>,
-    webhooks: &[String],
+    request: &super::InitRequest,
 ) -> Result<Access> {
+    let super::InitRequest { webhooks, heartbeat, .. } = request;
     let is_web = |address: &String| ["https://", "http://"].iter().any(|scheme| address.starts_with(scheme));
     if !webhooks.iter().all(is_web) {
         return Err(invalid("--notify is not a URL", "pass a webhook URL that begins with https://"));
     }
 
+    if !heartbeat.iter().all(is_web) {
+        return Err(invalid("--heartbeat is not a URL", "pass a URL that begins with https://"));
+    }
+
     let mut access = Access::of(installed);
+    access.heartbeat = heartbeat.as_deref().map(Secret::new).or(access.heartbeat);
     if !webhooks.is_empty() {
         access.webhooks = webhooks.iter().map(|address| Secret::new(address)).collect();
     }

@@ -14,7 +14,7 @@ use eyrie_source::etcd::Source;
 
 use super::untested::warn_of_parts;
 use super::{Checks, Findings};
-use crate::assessment::{SharedPlace, advise_on_lock, describe_lock_fault, is_same_server, judge_lock};
+use crate::assessment::{advise_on_lock, describe_lock_fault, is_same_server, judge_lock};
 use crate::limits::INIT_CONNECTION_LIMIT;
 use crate::{Followed, locate, send_test_notice};
 
@@ -107,7 +107,7 @@ async fn check_parts(
 ) -> Result<()> {
     let objects = check_objects(milvus).await?;
     check_queue(config, findings).await?;
-    findings.warnings.extend(compare_places(config, milvus, archive, &objects)?);
+    compare_places(config, milvus, archive, &objects)?;
     findings.warnings.extend(warn_of_parts(config, roots).await?);
     findings.api = Some(check_api(milvus).await);
     if findings.running.is_none() {
@@ -183,7 +183,10 @@ async fn check_notices(config: &Config) -> Result<()> {
     for (receiver, result) in send_test_notice(config).await {
         let undelivered = |why| format!("a test notification was not delivered to {receiver}: {why}");
         result.map_err(|why| {
-            wrong(undelivered(why), "correct --notify. The URL must be reachable from where the agent runs")
+            wrong(
+                undelivered(why),
+                "correct --notify or --heartbeat. The URL must be reachable from where the agent runs",
+            )
         })?;
     }
     Ok(())
@@ -274,13 +277,8 @@ async fn check_queue(config: &Config, findings: &mut Findings) -> Result<()> {
     Ok(())
 }
 
-/// Refuses an archive among Milvus's objects, and warns of one that would be lost together with them.
-fn compare_places(
-    config: &Config,
-    milvus: &MilvusSection,
-    archive: &Bucket,
-    objects: &Bucket,
-) -> Result<Option<String>> {
+/// Refuses an archive among Milvus's objects.
+fn compare_places(config: &Config, milvus: &MilvusSection, archive: &Bucket, objects: &Bucket) -> Result<()> {
     let own = match &milvus.bucket.url {
         BucketUrl::File(_) => milvus.bucket.url.clone(),
         url => url.join(&milvus.root_path),
@@ -289,9 +287,7 @@ fn compare_places(
         let cause = format!("the archive overlaps {own}, where Milvus deletes files");
         return Err(wrong(cause, "pass another bucket, prefix or folder in --archive"));
     }
-
-    let advice = "Use a bucket on another server, or add a replica (docs/replicas.md)";
-    Ok(SharedPlace::of_all_copies(config).map(|shared| format!("the archive is {shared}.\n  {advice}")))
+    Ok(())
 }
 
 fn name(bucket: &Bucket) -> String {

@@ -22,6 +22,8 @@ pub struct InitRequest {
     pub keys: KeyChoice,
     /// The URLs that get the agent's notifications. If there are none, the installed ones stay.
     pub webhooks: Vec<String>,
+    /// The address of `--heartbeat`.
+    pub heartbeat: Option<String>,
     /// Whether an installed configuration is rewritten.
     pub replaces: bool,
     /// Whether the user has named a container image.
@@ -178,7 +180,7 @@ pub fn draft_files(
 ) -> Result<(AgentFiles, String)> {
     let installed = site.read_files()?;
     let (keys, advice) = request.keys.choose(request.keys.read()?, &installed, &[])?;
-    let access = choose_access(site.milvus(), &installed, frontend.read_login(site.milvus())?, &request.webhooks)?;
+    let access = choose_access(site.milvus(), &installed, frontend.read_login(site.milvus())?, request)?;
     let mut draft = Draft { access, ..Draft::new(site, archive, &installed) };
     draft.guess_login();
     Ok((draft.write(&keys).0, advice))
@@ -289,8 +291,9 @@ fn complete_and_check(
 ) -> Result<Findings> {
     let login = frontend.read_login(&draft.milvus)?;
     let mut is_login_given = login.is_some();
-    let access = choose_access(&draft.milvus, draft.installed, login, &request.webhooks)?;
+    let access = choose_access(&draft.milvus, draft.installed, login, request)?;
     let is_unchanged = (&access.login, &access.webhooks) == (&draft.access.login, &draft.access.webhooks)
+        && access.heartbeat == draft.access.heartbeat
         && draft.milvus.overrides == draft.recorded.overrides;
     draft.access = access;
     draft.keeps_files = !draft.installed.config.is_empty() && !request.replaces && is_unchanged;
@@ -298,7 +301,7 @@ fn complete_and_check(
     draft.follows_running_names = !overrides.iter().any(|(name, _)| RunningSettings::is_name(name));
 
     let is_guessed = draft.guess_login();
-    let mut findings = draft.check(frontend, state, !request.webhooks.is_empty())?;
+    let mut findings = draft.check(frontend, state, !request.webhooks.is_empty() || request.heartbeat.is_some())?;
     if matches!(findings.api, Some(ApiState::Denied(_))) && !is_login_given {
         match frontend.ask_login() {
             Some(login) => {

@@ -1,35 +1,33 @@
 //! Notifications: a webhook that receives JSON, or a program that receives it on standard input.
 //!
-//! Notifications never delay a backup: each receiver has a bounded queue; when it is full, they are counted and
-//! dropped.
+//! A notification waits in the [outbox] until its receiver has taken it, and never delays the backup.
 
+pub(crate) mod heartbeat;
+mod outbox;
 mod services;
 
 use std::io::Write;
 use std::process::Stdio;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use eyrie_archive::config::{Config, Target};
-use eyrie_archive::progress::Reporter;
+use eyrie_archive::config::{AgentSection, Config, Target};
 use eyrie_basics::UnixMillis;
+use eyrie_catalog::assessment::AlarmKind;
 use eyrie_object_storage::bucket::cause;
 use eyrie_object_storage::ids;
 use futures::future::join_all;
-use serde::Serialize;
-use tokio::sync::mpsc;
+use serde::{Deserialize, Serialize};
 
+pub(crate) use self::outbox::Notifications;
 use self::services::Service;
-use crate::alarms::AlarmKind;
 use crate::error::AgentError;
-use crate::limits::{NOTICE_ATTEMPTS, NOTICE_LIMIT, NOTICES_WAITING};
-use crate::status::Status;
+use crate::limits::NOTICE_LIMIT;
 
 /// A notification.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Notice {
     /// Machine-readable event name.
-    pub event: &'static str,
+    pub event: String,
     /// Whether an operator must act.
     pub severity: Severity,
     /// Human-readable message.
@@ -41,15 +39,15 @@ pub(crate) struct Notice {
     /// Time of the event, in milliseconds since 1970.
     pub at_ms: u64,
     /// The alarm that begins or ends with it.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alarm: Option<AlarmKind>,
     /// Distinguishes alarms of one kind, and jobs.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     subject: String,
 }
 
 /// Severity of a notification.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, strum::Display)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, strum::Display)]
 #[serde(rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case")]
 pub(crate) enum Severity {
@@ -61,18 +59,10 @@ pub(crate) enum Severity {
     Critical,
 }
 
-/// Queues of notifications to send, one for each receiver, so that a broken one does not delay the others.
-#[derive(Debug, Clone)]
-pub(crate) struct Notifications {
-    queues: Vec<mpsc::Sender<Notice>>,
-    archive: String,
-    status: Arc<Status>,
-}
-
 impl Notice {
     fn new(event: &'static str, severity: Severity, text: String, archive: String) -> Self {
         Self {
-            event,
+            event: event.into(),
             severity,
             text,
             archive,
@@ -82,80 +72,34 @@ impl Notice {
             subject: String::new(),
         }
     }
-}
 
-impl Notifications {
-    /// Starts delivery to `targets`. The task ends when all clones are dropped and the queues are empty.
-    pub(crate) fn begin(
-        targets: &[Target],
-        archive: String,
-        status: &Arc<Status>,
-        reporter: &Reporter,
-    ) -> (Self, tokio::task::JoinHandle<Vec<()>>) {
-        let mut queues = Vec::new();
-        let mut deliveries = Vec::new();
-        for target in targets {
-            let (queue, waiting) = mpsc::channel(NOTICES_WAITING);
-            queues.push(queue);
-            deliveries.push(deliver_all(target.clone(), waiting, status.clone(), reporter.clone()));
-        }
-        (Self { queues, archive, status: status.clone() }, tokio::spawn(join_all(deliveries)))
-    }
-
-    /// Queues a notification without blocking. An alarm comes with its subject.
-    pub(crate) fn send(
-        &self,
-        event: &'static str,
-        severity: Severity,
-        text: String,
-        alarm: Option<(AlarmKind, String)>,
-    ) {
-        let (alarm, subject) = alarm.unzip();
-        let subject = subject.unwrap_or_default();
-        self.enqueue(&Notice { alarm, subject, ..Notice::new(event, severity, text, self.archive.clone()) });
-    }
-
-    /// Like `send`, for a result of a job that no alarm reports.
-    pub(crate) fn send_of_job(&self, event: &'static str, severity: Severity, text: String, job: &str) {
-        self.enqueue(&Notice { subject: job.to_owned(), ..Notice::new(event, severity, text, self.archive.clone()) });
-    }
-
-    fn enqueue(&self, notice: &Notice) {
-        for queue in &self.queues {
-            if queue.try_send(notice.clone()).is_err() {
-                self.status.metrics.notices_failed.inc();
-            }
-        }
+    fn is_of_same_matter(&self, other: &Self) -> bool {
+        (self.alarm, &self.subject) == (other.alarm, &other.subject)
+            && (self.alarm.is_some() || self.event == other.event)
     }
 }
 
-/// Sends the event `test` to each receiver of `agent.notify`. Returns a description of each, with its result.
+/// Sends the event `test` to each receiver of `agent.notify`, and one heartbeat. Returns a description of each, with its result.
 pub async fn send_test_notice(config: &Config) -> Vec<(String, Result<(), AgentError>)> {
     let text = "This is a test of `agent.notify`. It says nothing about the state of the backup.";
     let notice = Notice::new("test", Severity::Info, text.into(), config.archive.url.to_string());
-    join_all(config.agent.notify.iter().map(async |target| (describe_receiver(target), deliver(target, &notice).await)))
-        .await
+    let test = async |target| (describe_receiver(target), deliver(target, &notice).await);
+    let mut results = join_all(config.agent.notify.iter().map(test)).await;
+    if let Some(target) = config.agent.heartbeat_target() {
+        results.push((format!("{} (heartbeat)", describe_receiver(&target)), heartbeat::beat(&target).await));
+    }
+    results
 }
 
-async fn deliver_all(target: Target, mut waiting: mpsc::Receiver<Notice>, status: Arc<Status>, reporter: Reporter) {
-    while let Some(notice) = waiting.recv().await {
-        if let Err(why) = deliver(&target, &notice).await {
-            reporter.warn(format!(
-                "cannot deliver the notification {} to {}: {why}",
-                notice.event,
-                describe_receiver(&target)
-            ));
-            status.metrics.notices_failed.inc();
-        }
-    }
+/// Names everything that learns of an alarm.
+pub(crate) fn list_receivers(agent: &AgentSection) -> Vec<String> {
+    let heartbeat = agent.heartbeat_target().map(|target| format!("{} (heartbeat)", describe_receiver(&target)));
+    agent.notify.iter().map(describe_receiver).chain(heartbeat).collect()
 }
 
 /// Names a receiver without the parts that may be secret: the path of a webhook, and the arguments of a program.
-pub(crate) fn describe_receiver(target: &Target) -> String {
-    let secret = target.webhook_from.as_ref().and_then(|source| source.resolve().ok());
-    let address = target.webhook.as_deref().or(secret.as_ref().map(|secret| secret.reveal()));
-    let url = address.and_then(|address| reqwest::Url::parse(address).ok());
-    match (url, target.command.first()) {
+fn describe_receiver(target: &Target) -> String {
+    match (find_address(target).ok().flatten(), target.command.first()) {
         (Some(url), _) => format!("the webhook at {}", url.origin().ascii_serialization()),
         (None, Some(program)) => format!("the command {program}"),
         (None, None) => "the webhook".into(),
@@ -172,48 +116,49 @@ pub(crate) fn begin_client() -> reqwest::ClientBuilder {
 async fn deliver(target: &Target, notice: &Notice) -> Result<(), AgentError> {
     let json = serde_json::to_string(notice).map_err(AgentError::other)?;
     let body = eyrie_text::safe_json(&json).into_bytes();
-    let mut attempt = 1;
-    loop {
-        let outcome = match (&target.webhook, &target.webhook_from) {
-            (Some(address), _) => post(address, &body, notice).await,
-            (None, Some(source)) => match source.resolve() {
-                Ok(secret) => post(secret.reveal(), &body, notice).await,
-                Err(error) => Err(AgentError::Config(error.cause)),
-            },
-            (None, None) => command(&target.command, &body, notice).await,
-        };
-        if outcome.is_ok() || attempt >= NOTICE_ATTEMPTS {
-            return outcome;
-        }
-        tokio::time::sleep(Duration::from_secs(u64::from(attempt))).await;
-        attempt += 1;
+    match find_address(target)? {
+        Some(url) => post(url, &body, notice).await,
+        None => command(&target.command, &body, notice).await,
     }
 }
 
-async fn post(address: &str, plain: &[u8], notice: &Notice) -> Result<(), AgentError> {
-    let mut url = reqwest::Url::parse(address.trim())
-        .map_err(|_| AgentError::Config("the webhook's address is not a URL".into()))?;
-    let service = Service::of(&url);
-    let body = match service {
-        Some(service) => service.prepare(&mut url, notice, UnixMillis::now().unsigned())?.to_string().into_bytes(),
-        None => plain.to_vec(),
-    };
+/// `None` for a command.
+fn find_address(target: &Target) -> Result<Option<reqwest::Url>, AgentError> {
+    let secret = target.webhook_from.as_ref().map(|source| source.resolve()).transpose();
+    let secret = secret.map_err(|error| AgentError::Config(error.cause))?;
+    let address = target.webhook.as_deref().or(secret.as_ref().map(|secret| secret.reveal()));
+    let url = address.map(|address| reqwest::Url::parse(address.trim())).transpose();
+    url.map_err(|_| AgentError::Config("the webhook's address is not a URL".into()))
+}
 
-    // the client's errors contain the URL, which may be a secret
-    let failed = |error: reqwest::Error| AgentError::other(cause(error));
+/// The client's errors contain the URL, which may be a secret.
+fn hide_address(error: reqwest::Error) -> AgentError {
+    AgentError::other(cause(error))
+}
+
+fn build_client(url: &reqwest::Url) -> Result<reqwest::Client, AgentError> {
     let builder = || begin_client().timeout(NOTICE_LIMIT).redirect(keeping_body());
     // it fails on a system without certificates, which plain HTTP does not need
     let client = match builder().build() {
         Err(_) if url.scheme() == "http" => builder().tls_certs_only([]).build(),
         built => built,
     };
-    let client = client.map_err(failed)?;
-    let response =
-        client.post(url).header("content-type", "application/json").body(body).send().await.map_err(failed)?;
+    client.map_err(hide_address)
+}
+
+async fn post(mut url: reqwest::Url, plain: &[u8], notice: &Notice) -> Result<(), AgentError> {
+    let service = Service::of(&url);
+    let body = match service {
+        Some(service) => service.prepare(&mut url, notice, UnixMillis::now().unsigned())?.to_string().into_bytes(),
+        None => plain.to_vec(),
+    };
+
+    let request = build_client(&url)?.post(url).header("content-type", "application/json").body(body);
+    let response = request.send().await.map_err(hide_address)?;
 
     let status = response.status();
     let refusal = match service {
-        Some(service) => service.find_refusal(&response.text().await.map_err(failed)?),
+        Some(service) => service.find_refusal(&response.text().await.map_err(hide_address)?),
         None => None,
     };
     let detail = match refusal {
@@ -241,7 +186,7 @@ async fn command(command: &[String], body: &[u8], notice: &Notice) -> Result<(),
     let program = program.clone();
     let arguments = arguments.to_vec();
     let body = body.to_vec();
-    let event = notice.event;
+    let event = notice.event.clone();
     let run = move || {
         let failed = |error: std::io::Error| AgentError::other(error).context(program.as_str());
         let mut command = std::process::Command::new(&program);
@@ -280,7 +225,7 @@ mod tests {
         let address = format!("http://{}", socket.local_addr().unwrap());
 
         let notice = Notice::new("test", Severity::Info, String::new(), String::new());
-        let why = post(&address, b"{}", &notice).await.unwrap_err().to_string();
+        let why = post(address.parse().unwrap(), b"{}", &notice).await.unwrap_err().to_string();
         assert!(why.contains("refused") && !why.contains(':'), "{why}");
     }
 }

@@ -104,7 +104,7 @@ fn prepare_event(url: &mut Url, notice: &Notice, text: &str) -> Result<Value, Ag
     url.set_path("/v2/enqueue");
     url.set_query(None);
 
-    let name = match (notice.alarm, notice.event) {
+    let name = match (notice.alarm, notice.event.as_str()) {
         (Some(alarm), _) => format!("{} {}", alarm.name(), notice.subject),
         (None, "job-failed" | "job-recovered") => format!("job {}", notice.subject),
         (None, event) => event.to_owned(),
@@ -131,7 +131,7 @@ fn sign(key: &str, message: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::alarms::AlarmKind;
+    use eyrie_catalog::assessment::AlarmKind;
 
     fn prepare(address: &str, severity: Severity) -> (Url, Value) {
         let notice = Notice::new("backup-behind", severity, "<at all> is late".into(), "s3://backups".into());

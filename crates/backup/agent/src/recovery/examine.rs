@@ -288,7 +288,7 @@ impl Worker {
 
     fn describe_archive(&self, state: &ArchiveState, setback: Option<Loss>) -> Archive {
         let timeline = state.current.0;
-        let is_clean_up = state.loss.as_ref().is_some_and(SourceLoss::is_clean_up);
+        let is_dropped = state.loss.as_ref().is_some_and(|loss| loss.cause == eyrie_catalog::LossCause::Dropped);
         let describe =
             |loss: &SourceLoss| Loss { what: loss.to_string(), timeline: loss.timeline.0, at: format_at(loss.at()) };
         let queue_loss = state.queue_loss.clone();
@@ -301,7 +301,7 @@ impl Worker {
             },
             was_just_written: state.was_just_written,
             loss: state.loss.as_ref().map(describe),
-            is_clean_up,
+            is_dropped,
             setback,
             queue_loss: queue_loss.map(|(until_ms, what)| Loss { what, timeline, at: until_ms.to_string() }),
         }

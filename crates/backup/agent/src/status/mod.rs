@@ -7,12 +7,14 @@ mod observed;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use eyrie_archive::config::{AgentSection, Config};
 use eyrie_archive::progress::{Count, Event};
 use eyrie_archive::without_milvus::WithoutMilvus;
 use eyrie_basics::UnixMillis;
+use eyrie_catalog::assessment::Check;
 use eyrie_catalog::record::Drilled;
 use eyrie_catalog::{Completeness, Protection, Revision, Seq};
 use serde::Serialize;
@@ -31,6 +33,8 @@ use crate::time_left::Backlog;
 #[derive(Debug)]
 pub struct Status {
     section: AgentSection,
+    /// The start of the process, by the steady clock.
+    began_ms: u64,
     state: Mutex<State>,
     observed: Mutex<Observed>,
     pub(crate) metrics: Metrics,
@@ -60,6 +64,8 @@ pub struct State {
     pub objects_left_ms: Option<u64>,
     /// Whether the copies of shards are being checked. Nothing is copied meanwhile.
     pub checking_shards: bool,
+    /// Whether this agent has stored its findings in the archive.
+    pub has_reported: bool,
     /// Per job: its last success.
     pub succeeded_at_ms: BTreeMap<&'static str, u64>,
     /// Per job whose last run did not succeed: what it found, or why it failed.
@@ -145,6 +151,7 @@ impl Default for Status {
         let state = State { jobs, phase_began_ms: Now::read().steady_ms, ..State::default() };
         Self {
             section: AgentSection::default(),
+            began_ms: state.phase_began_ms,
             state: Mutex::new(state),
             observed: Mutex::default(),
             metrics: Metrics::new(),
@@ -153,15 +160,25 @@ impl Default for Status {
 }
 
 impl Status {
-    pub(crate) fn new(config: &Config, phase: Phase) -> Self {
+    /// `file` is the configuration file that advice names.
+    pub(crate) fn new(config: &Config, file: &Path, phase: Phase) -> Self {
         let status = Self { section: config.agent.clone(), ..Self::default() };
         status.state().phase = phase;
+        let file = std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
         status.note(|facts| {
             facts.limits = crate::assessment::limits_without_age(config);
-            facts.tail_kept_ms = config.retention.clone().unwrap_or_default().tail.millis();
+            facts.flags = [("--config", file.display().to_string())].into_iter().collect();
+            facts.risks = crate::assessment::find_risks(config);
+            facts.unused_checks = list_unused_checks(config);
+            facts.has_receiver = !config.agent.notify.is_empty() || config.agent.heartbeat_target().is_some();
+            facts.max_unflushed = config.milvus.as_ref().and_then(|milvus| milvus.max_unflushed);
             facts.replicas = config.replicas.iter().map(ReplicaFacts::new).collect();
         });
         status
+    }
+
+    pub(crate) fn note_reported(&self) {
+        self.state().has_reported = true;
     }
 
     /// Updates the status from an event.
@@ -316,7 +333,7 @@ impl State {
     /// How far the restorable state lags behind the source, in milliseconds: the age of the oldest change that can't be
     /// restored yet, objects included, or, without such a change, the time since the source last responded.
     pub(crate) fn lag_ms(&self, now: Now) -> u64 {
-        now.since(self.behind.front().map(|(_, at)| *at).or(self.responded_steady_ms).unwrap_or_default())
+        now.since(self.behind.front().map(|(_, at)| *at).or(self.responded_steady_ms).unwrap_or(self.phase_began_ms))
     }
 
     /// Whether the tail is running, and the source responds.
@@ -365,6 +382,17 @@ impl State {
         }
         self.recoverable_revision = revision;
     }
+}
+
+fn list_unused_checks(config: &Config) -> BTreeSet<Check> {
+    let replicas = config.replicas.iter().map(|replica| (Some(replica.name.clone()), &replica.archive));
+    let unlocked = replicas.chain([(None, &config.archive)]).filter(|(_, copy)| copy.object_lock.is_none());
+    let mut unused: BTreeSet<Check> = unlocked.map(|(name, _)| Check::Lock(name)).collect();
+    match &config.milvus {
+        None => unused.extend([Check::Locations, Check::Keys, Check::Release, Check::Flushes]),
+        Some(milvus) => unused.extend(milvus.max_unflushed.is_none().then_some(Check::Flushes)),
+    }
+    unused
 }
 
 /// The job result of a drill.

@@ -3,11 +3,12 @@
 use std::sync::{MutexGuard, PoisonError};
 
 use eyrie_capture::maintenance::verify::Report;
-use eyrie_catalog::assessment::{DamagedFiles, Finding};
+use eyrie_catalog::assessment::{Check, DamagedFiles, Finding};
+use eyrie_catalog::record::{Notified, Reported};
 use eyrie_catalog::{Seq, UnixMillis};
 
 use super::{LastDrill, Status, drill_result};
-use crate::alarms::{ArchiveSummary, Facts, Health, JobFacts, Phase, ReplicaFacts};
+use crate::alarms::{ArchiveSummary, Facts, Health, JobFacts, Phase, Polls, ReplicaFacts};
 use crate::clock::Now;
 use crate::job_history::JobState;
 use crate::jobs::Job;
@@ -19,6 +20,7 @@ const FINDING_LASTS_MS: u64 = 6000;
 /// The results of the last checks.
 #[derive(Debug, Default)]
 pub(super) struct Observed {
+    polls: Polls,
     /// The facts that depend neither on the time nor on the writer.
     pub(super) facts: Facts,
     missing: Option<DamagedFiles>,
@@ -63,8 +65,27 @@ impl Status {
         observed.missing = missing;
     }
 
-    pub(crate) fn set_doubts(&self, doubts: Vec<Finding>) {
-        self.observed().facts.doubts = doubts;
+    /// Records the result of a check that has a task of its own.
+    pub(crate) fn observe(&self, check: Check, findings: impl IntoIterator<Item = Finding>) {
+        self.observed().facts.observed.set(check, findings);
+    }
+
+    /// Records a request for the verdict.
+    pub(crate) fn note_poll(&self) {
+        self.observed().polls.add(Now::read().steady_ms);
+    }
+
+    /// What the archive should say of this agent's findings; `None` before the archive was read.
+    pub(crate) fn to_report(&self) -> Option<Reported> {
+        self.facts(Now::read()).to_report()
+    }
+
+    /// The notified alarms of the last agent; `None` until this one writes the archive, and has read it.
+    pub(crate) fn list_inherited(&self) -> Option<Notified> {
+        let is_writer = matches!(self.state().phase, Phase::Running | Phase::Failed);
+        let observed = self.observed();
+        let report = &observed.facts.trace().filter(|_| is_writer)?.report;
+        Some(report.as_ref().map(|report| report.reported.notified.clone()).unwrap_or_default())
     }
 
     /// Records that the archive has not responded yet. An agent's first reading of a large catalog may take long.
@@ -108,13 +129,12 @@ impl Status {
     pub(super) fn facts(&self, now: Now) -> Facts {
         let state = self.now();
         let section = &self.section;
-        let job_facts = |job: Job| JobFacts {
-            job,
-            is_scheduled: !job.when(section).is_never(),
-            last: state.jobs.get(job.name()).cloned().unwrap_or_default(),
-        };
-
         let observed = self.observed();
+        let job_facts = |job: Job| {
+            let last = state.jobs.get(job.name()).cloned().unwrap_or_default();
+            let is_inherited = observed.facts.inherited_runs.get(&job) == Some(&last.last_run_ms);
+            JobFacts { job, is_scheduled: !job.when(section).is_never(), is_inherited, last }
+        };
         let archive = observed.facts.archive.as_ref();
         let verified = observed.verified.as_ref().filter(|(_, until_ms)| now.steady_ms < *until_ms);
         let damage = observed.missing.iter().chain(verified.map(|(damage, _)| damage));
@@ -128,6 +148,9 @@ impl Status {
             ..replica.clone()
         };
 
+        let report = observed.facts.trace().and_then(|trace| trace.report.as_ref());
+        let last_monitor = report.and_then(|report| report.reported.poll_secs).map(|secs| (self.began_ms, secs));
+
         Facts {
             now: now.wall,
             lag_limit_ms: section.healthy_lag_secs.saturating_mul(1000),
@@ -138,8 +161,7 @@ impl Status {
             silence_ms: state.responded_steady_ms.map(|at| now.since(at)),
             is_disconnected: state.is_disconnected,
             lag_ms: state.lag_ms(now),
-            objects_open: state.objects_open,
-            objects_left_ms: state.objects_left_ms,
+            poll_secs: observed.polls.find_interval(now.steady_ms, last_monitor),
             protection: state.protection.clone().filter(|_| is_writer_ahead).or(stored),
             damage: damage.cloned().collect(),
             verification_due: verification_due.map(UnixMillis),

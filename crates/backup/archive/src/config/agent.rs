@@ -66,6 +66,13 @@ pub struct AgentSection {
     pub healthy_lag_secs: u64,
     /// Receivers of a notification when an alarm begins or ends.
     pub notify: Vec<Target>,
+    /// A URL that gets a `GET` request every minute while all is well, as Healthchecks.io and Uptime Kuma take it. That
+    /// service raises the alarm when the agent or its machine is gone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub heartbeat: Option<String>,
+    /// In place of `heartbeat`, if the URL is a secret: `!file /path` or `!env NAME`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub heartbeat_from: Option<SecretSource>,
 }
 
 /// A receiver of notifications.
@@ -146,6 +153,8 @@ impl Default for AgentSection {
             sample_percent: None,
             healthy_lag_secs: 120,
             notify: Vec::new(),
+            heartbeat: None,
+            heartbeat_from: None,
         }
     }
 }
@@ -159,6 +168,13 @@ impl AgentSection {
         self.sample_percent.unwrap_or(if has_default_schedules { 1 } else { 5 })
     }
 
+    /// The receiver of the heartbeat.
+    pub fn heartbeat_target(&self) -> Option<Target> {
+        let target =
+            Target { webhook: self.heartbeat.clone(), webhook_from: self.heartbeat_from.clone(), command: Vec::new() };
+        (target.webhook.is_some() || target.webhook_from.is_some()).then_some(target)
+    }
+
     /// Validates the settings.
     ///
     /// # Errors
@@ -169,6 +185,9 @@ impl AgentSection {
         }
         if self.healthy_lag_secs < 5 {
             return Err(invalid("`agent.healthy-lag-secs` must be at least 5"));
+        }
+        if self.heartbeat.is_some() && self.heartbeat_from.is_some() {
+            return Err(invalid("set only one of `agent.heartbeat` and `agent.heartbeat-from`"));
         }
         let ways = |target: &Target| {
             [target.webhook.is_some(), target.webhook_from.is_some(), !target.command.is_empty()].map(usize::from)

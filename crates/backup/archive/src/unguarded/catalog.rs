@@ -71,6 +71,8 @@ pub struct Writer {
     pinned_at: Option<Instant>,
     pin_error: Option<Error>,
     wrote_at: Instant,
+    /// A restore would have the writes up to this time, as far as this writer knows.
+    safe_until_ms: Option<UnixMillis>,
 }
 
 impl Writer {
@@ -164,6 +166,7 @@ impl Writer {
             pin,
             pinned_at: None,
             pin_error,
+            safe_until_ms: None,
             wrote_at,
         }
     }
@@ -371,7 +374,9 @@ impl Writer {
         if self.catalog.needs_history_for(&what) {
             self.load_history().await?;
         }
-        let draft = self.catalog.draft(&self.me, UnixMillis::now(), what)?;
+        let now = UnixMillis::now();
+        let draft =
+            self.catalog.draft_with_loss(&self.me, now, what, self.safe_until_ms.map(|until| now.since(until)))?;
         if self.bucket.create(draft.name().as_str(), draft.bytes().to_vec()).await? == Created::Conflict {
             return Ok(false);
         }
@@ -409,7 +414,9 @@ impl Writer {
                 return Err(self.stop_writing(error));
             };
 
-            use RecordBody::{Acknowledged, Checkpoint, Drilled, Held, Migrated, Released, Verified, WriterTookOver};
+            use RecordBody::{
+                Accepted, Acknowledged, Checkpoint, Drilled, Held, Migrated, Released, Verified, WriterTookOver,
+            };
             let keeps_files = matches!(
                 record.what,
                 WriterTookOver(_)
@@ -420,6 +427,7 @@ impl Writer {
                     | Released(_)
                     | Migrated(_)
                     | Acknowledged(_)
+                    | Accepted(_)
             );
             if has_begun && !keeps_files {
                 let cause = format!("{} expired or repaired files while this backup was inactive", record.writer);
@@ -430,6 +438,17 @@ impl Writer {
 
     fn stop_writing(&mut self, error: Error) -> Error {
         self.fenced.insert(error).clone()
+    }
+
+    /// Takes a verdict on the present catalog, so that the next records say for the audit what a restore would lose. While
+    /// a new timeline has no complete point in time, that period keeps growing.
+    pub fn note_protection(&mut self, protection: &eyrie_catalog::Protection) {
+        let now = UnixMillis::now();
+        let loss_ms = match self.catalog.current().source.objects {
+            true => protection.rows_rpo_ms(now),
+            false => protection.metadata_rpo_ms(now),
+        };
+        self.safe_until_ms = loss_ms.map(|ms| UnixMillis(now.0.saturating_sub_unsigned(ms))).or(self.safe_until_ms);
     }
 
     /// The current catalog.

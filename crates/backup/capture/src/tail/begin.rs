@@ -81,6 +81,7 @@ impl<'a> Run<'a> {
     /// Begins to watch the source, stores the retention policy, and completes earlier expiries.
     async fn start(backup: &'a BackupJob, mut writer: Writer, anchor: ResumePoint) -> Result<Self> {
         let follow = backup.follow(anchor);
+        writer.note_protection(&writer.catalog().protection());
         // commands without this configuration then apply the same policy
         let policy = backup.config.policy_for(writer.catalog());
         writer.store_policy(&policy).await?;

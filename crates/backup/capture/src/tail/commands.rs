@@ -1,6 +1,7 @@
 //! Commands to a running tail. While a tail runs, only it writes to the archive. So verification, drills and retention send it what
 //! to record. Retention runs in the tail, which knows the objects in use.
 
+use eyrie_catalog::record::Reported;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
@@ -34,6 +35,7 @@ const CLEANUP_RETRY_AFTER: Duration = Duration::from_secs(3600);
 #[derive(Debug)]
 pub(super) enum TailCommand {
     Record(Vec<RecordBody>, oneshot::Sender<Result<()>>),
+    Report(Reported, oneshot::Sender<Result<()>>),
     Expire(Box<Survey>, oneshot::Sender<Result<ExpiryResult>>),
     Repair(Vec<String>),
     RebuildIndex,
@@ -88,6 +90,15 @@ impl TailHandle {
             self.ask(|response| TailCommand::Record(portion.to_vec(), response)).await??;
         }
         Ok(())
+    }
+
+    /// Stores the agent's findings.
+    ///
+    /// # Errors
+    /// The archive could not be written.
+    #[boxed]
+    pub async fn report(&self, reported: Reported) -> Result<()> {
+        self.ask(|response| TailCommand::Report(reported, response)).await?
     }
 
     /// Runs retention, with the policy of this survey; returns when all files are deleted.
@@ -161,6 +172,11 @@ impl Run<'_> {
         match command {
             TailCommand::Record(records, response) => {
                 let outcome = requests::append_results(&mut self.writer, records).await;
+                let _ = response.send(outcome.clone());
+                outcome.or_else(ignore_rejection)?;
+            }
+            TailCommand::Report(reported, response) => {
+                let outcome = self.writer.append(RecordBody::Reported(reported)).await;
                 let _ = response.send(outcome.clone());
                 outcome.or_else(ignore_rejection)?;
             }

@@ -24,6 +24,7 @@ impl Run<'_> {
         let head = Some(self.writer.catalog().head().seq);
         if std::mem::replace(&mut self.reported_head, head) != head {
             let protection = self.writer.catalog().protection();
+            self.writer.note_protection(&protection);
             self.replace_damaged_chain(&protection);
             self.backup.reporter.report(Event::Protection(Box::new(protection)));
             self.report_recoverable();

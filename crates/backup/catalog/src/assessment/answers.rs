@@ -1,12 +1,13 @@
-//! The three questions, their answers, and which command depends on which.
+//! The questions, their answers, and which command depends on which.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::Finding;
 
 /// A question about a backup.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum Question {
     /// Can the newest point in time be restored?
     Restore,
@@ -14,10 +15,14 @@ pub enum Question {
     Milvus,
     /// Are the earlier points in time and the replicas intact?
     History,
+    /// Does the agent do its work? A backup that has no agent has no finding here.
+    Agent,
+    /// Was a restore tested, and is each standing risk accepted?
+    Risks,
 }
 
 /// An answer, from the best to the worst.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, strum::IntoStaticStr)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
 pub enum Answer {
@@ -39,18 +44,22 @@ pub struct Answers {
     pub history: Answer,
     /// See [`Question::Milvus`].
     pub milvus: Answer,
+    /// See [`Question::Agent`].
+    pub agent: Answer,
+    /// See [`Question::Risks`].
+    pub risks: Answer,
 }
 
 /// Something that says whether all is well.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Judge {
-    /// `eyrie status`, and the console's first page.
+    /// `status`, `doctor`, `/healthz`, the notifications, the heartbeat and the console.
     Status,
     /// `check`.
     Check,
     /// `verify`.
     Verify,
-    /// `take`, `list`, `drill`, `doctor` and `/healthz`.
+    /// `take`, `list` and `drill`.
     Backup,
     /// `recover`, before it says that nothing is lost.
     Recover,
@@ -60,8 +69,8 @@ impl Judge {
     /// The questions that must be answered with yes.
     pub fn questions(self) -> &'static [Question] {
         match self {
-            Self::Status => &[Question::Restore, Question::Milvus, Question::History],
-            Self::Check => &[Question::Restore, Question::Milvus],
+            Self::Status => &[Question::Restore, Question::Milvus, Question::History, Question::Agent, Question::Risks],
+            Self::Check => &[Question::Restore, Question::Milvus, Question::History, Question::Agent],
             Self::Verify => &[Question::Restore, Question::History],
             Self::Backup => &[Question::Restore],
             Self::Recover => &[Question::Milvus],
@@ -92,24 +101,34 @@ impl Answers {
             Question::Restore => self.restore,
             Question::History => self.history,
             Question::Milvus => self.milvus,
+            Question::Agent => self.agent,
+            Question::Risks => self.risks,
         }
     }
 
     /// These answers, with unknown in place of yes for the questions that `judge` does not ask.
     #[must_use]
     pub fn examined_by(self, judge: Judge) -> Self {
-        let limit = |question| match judge.questions().contains(&question) {
+        Self::from_fn(|question| match judge.questions().contains(&question) {
             true => self.get(question),
             false => self.get(question).max(Answer::Unknown),
-        };
-        Self { restore: limit(Question::Restore), history: limit(Question::History), milvus: limit(Question::Milvus) }
+        })
     }
 
     pub(super) fn of(findings: &[Finding]) -> Self {
-        let worst = |asked: Question| {
+        Self::from_fn(|asked| {
             let effects = findings.iter().flat_map(Finding::effects);
             effects.filter(|(question, _)| *question == asked).map(|(_, answer)| *answer).max().unwrap_or_default()
-        };
-        Self { restore: worst(Question::Restore), history: worst(Question::History), milvus: worst(Question::Milvus) }
+        })
+    }
+
+    fn from_fn(answer: impl Fn(Question) -> Answer) -> Self {
+        Self {
+            restore: answer(Question::Restore),
+            history: answer(Question::History),
+            milvus: answer(Question::Milvus),
+            agent: answer(Question::Agent),
+            risks: answer(Question::Risks),
+        }
     }
 }

@@ -1,6 +1,8 @@
 //! What an assessment is made from.
 
-use super::{DamagedFiles, EvidenceDepth, Finding};
+use std::collections::BTreeSet;
+
+use super::{DamagedFiles, EvidenceDepth, Finding, Observations, Risk, Untested};
 use crate::catalog::{Catalog, Damage, Reading};
 use crate::names;
 use crate::record::Drilled;
@@ -14,6 +16,8 @@ pub struct Evidence {
     pub protection: Option<Protection>,
     /// The other findings of the catalog, and those that the command has added.
     pub findings: Vec<Finding>,
+    /// The standing risks that the user has accepted.
+    pub accepted: BTreeSet<Risk>,
     /// The age of the oldest change that cannot be restored yet, if the command is the running backup. Its clock cannot
     /// be set, unlike the one in the catalog.
     pub lag_ms: Option<u64>,
@@ -34,7 +38,24 @@ impl Evidence {
         findings.extend(catalog.open_drills().cloned().map(Finding::DrillFailed));
         findings.extend(find_doubt(catalog));
         findings.extend(find_queue_gap(catalog));
-        Self { protection: Some(protection), findings, lag_ms: None }
+        if catalog.has_milvus() {
+            findings
+                .extend((!catalog.current().source.objects).then(|| Finding::Risk(Risk::MetadataOnly, String::new())));
+            findings.extend(find_untested(catalog).map(Finding::Untested));
+            findings.extend(catalog.has_only_local_key().then(|| Finding::Risk(Risk::LocalKey, String::new())));
+        }
+        Self { protection: Some(protection), findings, accepted: catalog.accepted_risks(), lag_ms: None }
+    }
+
+    /// Adds this process's observations, and the `stored` findings that say something new.
+    pub fn add_observations(&mut self, own: &Observations, mut stored: Vec<Finding>) {
+        let identify = |finding: &Finding| (finding.kind(), finding.subject());
+        stored.retain(|one| self.findings.iter().all(|known| identify(known) != identify(one)));
+        for finding in own.after(&stored) {
+            if !self.findings.contains(&finding) {
+                self.findings.push(finding);
+            }
+        }
     }
 }
 
@@ -65,6 +86,27 @@ fn find_unknown_key(catalog: &Catalog, point: &Verdict) -> Option<Finding> {
     let unknown_since = catalog.find_unknown_key()?;
     let mut drills = catalog.drills().iter().filter(|drill| drill.seq > unknown_since);
     (!drills.any(|drill| drill.what.ok && drill.what.is_of_newest())).then_some(Finding::KeyUnknown)
+}
+
+/// A drill that has failed is a finding of its own.
+fn find_untested(catalog: &Catalog) -> Option<Untested> {
+    let Some(last) = catalog.drills().iter().rfind(|drill| drill.what.is_of_newest()) else {
+        return Some(Untested::Never);
+    };
+    if !last.what.ok {
+        // its failure may have been acknowledged
+        return catalog.open_drills().next().is_none().then_some(Untested::Never);
+    }
+    // One of the recipients is enough for a restore, and the drill has used one of those that it names.
+    let Some(tested) = last.what.scope.as_ref().and_then(|scope| scope.recipients.as_ref()) else {
+        return Some(Untested::ByEarlierRelease);
+    };
+    let is_newly_encrypted = tested.is_empty() && !catalog.sealed_to().is_empty();
+    if is_newly_encrypted || tested.iter().any(|key| !catalog.sealed_to().contains(key)) {
+        return Some(Untested::KeysChanged);
+    }
+    let mut scopes = catalog.drills().iter().filter_map(|drill| drill.what.scope.as_ref());
+    scopes.rfind(|scope| scope.is_newest && !scope.is_without_milvus)?.is_uncompared.then_some(Untested::NotCompared)
 }
 
 /// What the last drill that has restored the newest point in time did not understand.

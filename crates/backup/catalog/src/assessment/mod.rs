@@ -1,23 +1,32 @@
 //! The one rule for the health of a backup.
 //!
 //! ```text
-//! catalog ──────────────▶ Evidence ─▶ assess ─▶ three answers, and the open findings
-//! files, store, replicas ──┘
+//! catalog, with the agent's stored observations ─▶ Evidence ─▶ assess ─▶ answers, and the open findings
+//! own observations of files, store, replicas ────────┘
 //! ```
-//! All three answers are yes exactly if the default restore needs no further flag, loses no more than the allowed period,
-//! and no finding is open. Commands, alarms and pages differ only in their evidence, and in the
-//! [questions](Judge::questions) that they ask.
+//! All answers are yes exactly if the default restore needs no further flag, loses no more than the allowed period, and
+//! no finding is open. An alarm is a finding. Commands, notifications and pages differ only in how fresh their evidence
+//! is, and in the [questions](Judge::questions) that they ask.
 
+mod alarm;
 mod answers;
+mod details;
 mod evidence;
 mod finding;
+mod observations;
+mod risk;
 
+pub use self::alarm::{AlarmKind, Level};
 pub use self::answers::{Answer, Answers, Judge, Question};
+pub use self::details::{DamagedFiles, EvidenceDepth, LockFault, ReplicaFault, Stop, StoreFault, Subject, Untested};
 pub use self::evidence::Evidence;
-pub use self::finding::{DamagedFiles, EvidenceDepth, Finding, LockFault, ReplicaFault, StoreFault, Subject};
+pub use self::finding::Finding;
+pub use self::observations::{Check, Observations};
+pub use self::risk::Risk;
 use crate::default_restore::{DefaultRestore, Refusal};
 use crate::ids::UnixMillis;
 use crate::limits::QUEUE_GAP_OPEN_MS;
+use crate::loss::LossCause;
 use crate::retention::Period;
 use crate::verdict::{Completeness, Protection};
 
@@ -41,6 +50,8 @@ pub struct Assessment {
     pub answers: Answers,
     /// The open findings. Those about the newest point in time come first.
     pub findings: Vec<Finding>,
+    /// The standing risks that apply, and that the user has accepted.
+    pub accepted: Vec<Risk>,
 }
 
 impl Assessment {
@@ -49,23 +60,24 @@ impl Assessment {
         judge.questions().iter().map(|question| self.answers.get(*question)).max().unwrap_or(Answer::Yes)
     }
 
-    /// The assessment with findings that depend on no limit.
-    #[must_use]
-    pub fn with(mut self, further: impl IntoIterator<Item = Finding>) -> Self {
-        self.findings.extend(further);
-        Self { answers: Answers::of(&self.findings), ..self }
-    }
-
     /// The findings that keep the answer for `judge` from being yes.
     pub fn findings_for(&self, judge: Judge) -> impl Iterator<Item = &Finding> {
         self.findings.iter().filter(move |finding| finding.concerns(judge))
     }
 }
 
-/// Answers the three questions at the time `now`.
+/// Answers the questions at the time `now`.
 pub fn assess(evidence: &Evidence, limits: &Limits, now: UnixMillis) -> Assessment {
     let mut findings = evidence.findings.clone();
+    let mut accepted = Vec::new();
+    // Where all copies would be lost with the machine, it does not matter where the key is.
+    let is_shared = findings.iter().any(|finding| matches!(finding, Finding::Risk(Risk::SharedPlace, _)));
     findings.retain(|finding| match finding {
+        Finding::Risk(Risk::LocalKey, _) if is_shared => false,
+        Finding::Risk(risk, _) if evidence.accepted.contains(risk) => {
+            accepted.push(*risk);
+            false
+        }
         // The messages may have been lost long before the backup has noticed.
         Finding::QueueGap { continued_ms: Some(continued_ms), .. } => now.since(*continued_ms) < QUEUE_GAP_OPEN_MS,
         _ => true,
@@ -82,7 +94,7 @@ pub fn assess(evidence: &Evidence, limits: &Limits, now: UnixMillis) -> Assessme
     }
 
     findings.sort_by_key(|finding| finding.main_effect().0);
-    Assessment { answers: Answers::of(&findings), findings }
+    Assessment { answers: Answers::of(&findings), findings, accepted }
 }
 
 fn judge_newest_point(protection: &Protection, limits: &Limits) -> Vec<Finding> {
@@ -107,7 +119,11 @@ fn judge_source(protection: &Protection, limits: &Limits) -> Vec<Finding> {
         && let Some(loss) = protection.loss.clone()
     {
         let has_no_point = matches!(protection.default_restore, DefaultRestore::BeforeLoss { is_complete: false, .. });
-        findings.push(Finding::SourceLost { loss, has_no_point });
+        let is_chosen = match protection.newest.as_ref().is_some_and(|newest| newest.timeline == loss.timeline) {
+            true => loss.cause != LossCause::KeysDeleted,
+            false => protection.restored_at_ms.is_some(),
+        };
+        findings.push(Finding::SourceLost { loss, has_no_point, is_chosen });
     }
     if !protection.unnamed.is_empty() {
         findings.push(Finding::CollectionsUnnamed(protection.unnamed.clone()));

@@ -161,11 +161,6 @@ impl Catalog {
             || summary.map_or(line.source.objects && self.totals().objects > 0, |known| known.summary.collections > 0)
     }
 
-    /// Whether the user has accepted that the archive would be lost together with Milvus.
-    pub fn accepts_shared_place(&self) -> bool {
-        self.accepts_shared_place
-    }
-
     /// Whether the user has accepted the gap with which a row log has ended.
     pub(crate) fn is_gap_acknowledged(&self, log: &RowLog) -> bool {
         self.acknowledged_gaps.contains(&log.start.began_ms)
@@ -191,6 +186,7 @@ impl Catalog {
         state.failed_drills.clear();
         state.acknowledged_gaps.clear();
         state.accepts_shared_place = false;
+        state.oversight = super::oversight::Oversight::default();
         state.drills.iter_mut().for_each(|drill| drill.what.scope = None);
         (state.traffic, state.retention) = (None, None);
         state.unload_history();

@@ -194,7 +194,12 @@ impl Catalog {
             | RecordBody::Unnamed(_)
             | RecordBody::SegmentFault(_)
             | RecordBody::WriteCheck(_)
-            | RecordBody::Acknowledged(_) => Ok(()),
+            | RecordBody::Acknowledged(_)
+            | RecordBody::Accepted(_) => Ok(()),
+            RecordBody::Reported(reported) if reported.findings.iter().all(|one| one.check().is_some()) => Ok(()),
+            RecordBody::Reported(_) => {
+                Err(Fault::InvalidValues("a finding that follows from other records is not stored"))
+            }
             RecordBody::KeysChanged(changed) => self.check_keys_changed(changed),
             RecordBody::Verified(verified) => self.check_verified(verified),
             RecordBody::Drilled(drilled) => self.full(drilled.full).map(drop).ok_or(Fault::Unknown(drilled.full)),

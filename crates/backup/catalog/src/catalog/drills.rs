@@ -9,7 +9,9 @@ impl Catalog {
     pub fn open_drills(&self) -> impl Iterator<Item = &Past<Drilled>> {
         // releases up to 0.3.0 keep no list, and take the last drill for the result of all
         let unlisted = self.drills.last().filter(|last| !last.what.ok && last.what.scope.is_none());
-        let is_kept = |drill: &&Past<Drilled>| drill.what.is_of_newest() || self.full(drill.what.full).is_some();
+        let is_kept = |Past { what, .. }: &&Past<Drilled>| {
+            what.is_of_newest() || what.is_copied() || self.full(what.full).is_some()
+        };
         self.failed_drills.iter().chain(unlisted).filter(is_kept)
     }
 

@@ -56,6 +56,7 @@ impl Catalog {
             failed_drills: Vec::new(),
             acknowledged_gaps: Vec::new(),
             accepts_shared_place: false,
+            oversight: super::oversight::Oversight::default(),
             holds: BTreeMap::new(),
             acknowledged: None,
             history: super::history::History::default(),
@@ -79,6 +80,7 @@ impl Catalog {
         self.note_promotion(record.seq, &record.what);
         self.retire_history(record.seq, &record.what);
         self.fold_body(record, link);
+        self.oversight.note(record);
         self.count_traffic(&record.what);
     }
 
@@ -88,7 +90,7 @@ impl Catalog {
         let at_ms = record.at_ms;
         let lived = self.lived;
         match &record.what {
-            RecordBody::Opened(_) | RecordBody::Migrated(_) => {}
+            RecordBody::Opened(_) | RecordBody::Migrated(_) | RecordBody::Accepted(_) | RecordBody::Reported(_) => {}
             RecordBody::TimelineBegan(began) => {
                 let mut line = Timeline::begun(record.timeline, at_ms, began.source.clone());
                 line.parent = began.parent;
@@ -202,6 +204,9 @@ impl Catalog {
 
     fn change_recipients(&mut self, seq: Seq, recipients: &[String]) {
         let before = std::mem::replace(&mut self.sealed_to, recipients.to_vec());
+        if before.iter().any(|key| !recipients.contains(key)) {
+            self.oversight.note_lost_recipient();
+        }
         if before != recipients {
             let super::Totals { objects, bytes, .. } = self.totals();
             let until = seq;

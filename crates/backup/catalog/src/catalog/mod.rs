@@ -17,6 +17,7 @@ mod fold;
 mod history;
 mod inline;
 mod inspect;
+mod oversight;
 mod rebuild;
 mod replay;
 mod timeline;
@@ -34,13 +35,16 @@ pub use self::{
     first_record::UNKNOWN_CLUSTER,
     fold::copied::Replica,
     history::{Closing, HistoryFiles, is_history_file},
+    oversight::{AgentReport, SharedOversight},
     rebuild::{FoundSegment, Remains},
     replay::{Damage, Reading, Start},
     timeline::{Full, Gap, Hole, Observation, TailPiece, Timeline, VerifiedMark},
     traffic::MonthlyTraffic,
 };
 use crate::{
-    Error, ErrorKind, Policy, codec,
+    Error, ErrorKind, Policy,
+    audit::PossibleLoss,
+    codec,
     encryption::KeyPeriod,
     holds::{Hold, Label},
     ids::{ArchiveId, LivedMillis, Seq, Sha256, StoredPath, TimelineId, UnixMillis, WriterId},
@@ -109,6 +113,8 @@ pub struct Catalog {
     /// See [`Acknowledged::accepts_shared_place`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) accepts_shared_place: bool,
+    #[serde(default, skip_serializing_if = "oversight::Oversight::is_empty")]
+    pub(crate) oversight: oversight::Oversight,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) holds: BTreeMap<Label, Hold>,
     /// Losses at the source before this point are intended.
@@ -283,6 +289,7 @@ impl Catalog {
             timeline: TimelineId(1),
             writer,
             at_ms,
+            loss_secs: None,
             what: RecordBody::Opened(opened),
         };
         let bytes = codec::encode_record(&record).map_err(Error::rejected)?;
@@ -302,6 +309,20 @@ impl Catalog {
     /// # Errors
     /// If the record is not allowed or too large.
     pub fn draft(&self, writer: &WriterId, at_ms: UnixMillis, what: RecordBody) -> Result<Draft, Error> {
+        self.draft_with_loss(writer, at_ms, what, None)
+    }
+
+    /// Like `draft`, for a writer that knows the period of writes that a restore would lose now.
+    ///
+    /// # Errors
+    /// As [`Self::draft`].
+    pub fn draft_with_loss(
+        &self,
+        writer: &WriterId,
+        at_ms: UnixMillis,
+        what: RecordBody,
+        loss_ms: Option<u64>,
+    ) -> Result<Draft, Error> {
         let takes_over = matches!(what, RecordBody::WriterTookOver(_));
         if !takes_over && *writer != self.writer {
             return Err(Error::new(
@@ -323,6 +344,9 @@ impl Catalog {
             timeline,
             writer: writer.clone(),
             at_ms,
+            loss_secs: loss_ms
+                .map(|ms| ms.div_ceil(1000))
+                .filter(|&secs| self.is_new_loss(PossibleLoss { at_ms, secs })),
             what,
         };
         self.check(&record)?;

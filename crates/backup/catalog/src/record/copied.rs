@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{DamagedFile, FullTaken, Link, Segment};
 use crate::{
-    catalog::{Gap, Hole, Outage, Piece, Timeline},
+    catalog::{Gap, Hole, Outage, Piece, SharedOversight, Timeline},
     encryption::KeyPeriod,
     holds::{Hold, Label},
     ids::{ArchiveId, LivedMillis, Seq, StoredPath, TimelineId, UnixMillis},
@@ -116,6 +116,8 @@ pub enum CopiedItem {
     Hold(Hold),
     /// The end of one.
     Released(Label),
+    /// What the origin knows of drills, findings and the user's decisions. It replaces the earlier such item.
+    Oversight(Box<SharedOversight>),
     /// An index file of the replica's own.
     Index(Piece),
     /// Files that could not be copied, because the origin has no intact one.

@@ -123,6 +123,21 @@ pub struct DrillScope {
     /// Whether the rows of a collection stayed unknown, because the drill did not understand something.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_doubt: bool,
+    /// Whether no rows were compared, because Milvus has not answered or has rejected the login.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_uncompared: bool,
+    /// Whether the drill had no settings of Milvus, and so has not tried to compare rows.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_without_milvus: bool,
+    /// The archive's recipients at that time; absent in records of format 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recipients: Option<Vec<String>>,
+    /// Whether the drill ran on another machine than the agent, with a private key that is not the agent's file.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_elsewhere: bool,
+    /// In the state of a replica: whether the drill has tested the replica's origin.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_copied: bool,
     /// What to do about a failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub advice: Option<eyrie_text::Advice>,
@@ -166,6 +181,11 @@ impl Drilled {
     /// See [`DrillScope::has_doubt`].
     pub fn has_doubt(&self) -> bool {
         self.scope.as_ref().is_some_and(|scope| scope.has_doubt)
+    }
+
+    /// See [`DrillScope::is_copied`].
+    pub(crate) fn is_copied(&self) -> bool {
+        self.scope.as_ref().is_some_and(|scope| scope.is_copied)
     }
 
     /// See [`DrillScope::checks`].

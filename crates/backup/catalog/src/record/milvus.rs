@@ -180,14 +180,9 @@ pub struct Acknowledged {
     pub timeline: TimelineId,
     /// The timeline's newest revision then.
     pub revision: Revision,
-    /// The user accepts that the archive would be lost together with Milvus.
+    /// In records of format 3, with the timeline 0: the user accepts the risk `shared-place`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub accepts_shared_place: bool,
-}
-
-impl Acknowledged {
-    /// The record that accepts only that risk. It names no timeline, so no release takes it for an accepted loss.
-    pub const SHARED_PLACE: Self = Self { timeline: TimelineId(0), revision: Revision(0), accepts_shared_place: true };
 }
 
 impl CollectionPeak {

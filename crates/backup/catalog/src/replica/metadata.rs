@@ -32,6 +32,7 @@ pub fn plan_metadata(origin: &Catalog, replica: &Catalog, unusable: &Unusable) -
     plan.add_new_files(origin, replica, unusable);
     plan.add_repairs(replica, unusable);
     plan.add_holds(origin, replica);
+    plan.items.extend(origin.share_oversight(replica).map(|shared| CopiedItem::Oversight(Box::new(shared))));
 
     let before = replica.ignoring_damage();
     let mut after = Catalog::clone(&before);

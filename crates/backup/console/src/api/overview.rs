@@ -6,10 +6,8 @@ use axum::Extension;
 use axum::response::IntoResponse;
 use axum::response::sse::{Event, Sse};
 use eyrie_agent::alarms::{Health, ReplicaStatus};
-use eyrie_agent::assessment::{Advisor, AgentState, ReplicaCopy, Situation, Summary, find_silent_milvus};
-use eyrie_archive::running_backup::is_backup_running;
+use eyrie_agent::assessment::{Advisor, AgentState, ReplicaCopy, Situation, Summary};
 use eyrie_basics::UnixMillis;
-use eyrie_catalog::assessment::Finding;
 use eyrie_catalog::{Catalog, KeysNeeded};
 use eyrie_text::ArchiveFlags;
 use serde_json::{Value, json};
@@ -69,7 +67,6 @@ async fn describe(shared: &Shared, role: Role) -> Json {
 }
 
 async fn describe_with_ids(shared: &Shared, role: Role) -> Json {
-    let silence = find_silent_milvus(&shared.config).await;
     let known = shared.archive.known().await;
     let catalog = known.catalog();
     let health = shared.monitor.status.health();
@@ -85,10 +82,8 @@ async fn describe_with_ids(shared: &Shared, role: Role) -> Json {
         shown
     };
     let alarms: Vec<Value> = health.alarms.iter().map(Banner::of_alarm).map(with_command).collect();
-    let without_alarm = || {
-        let banner = Banner::without_alarm(&health, &known.ranges, now_ms, drill.is_some());
-        with_command(catalog.into_iter().fold(banner, |banner, catalog| banner.with_row_log(catalog, now_ms)))
-    };
+    let banner = Banner::of_health(&health, &known.ranges, now_ms, drill.is_some(), catalog);
+    let banner = with_command(banner);
     let unflushed = verdict.iter().flat_map(|verdict| &verdict.unflushed).map(|one| {
         json!({"id": one.collection.id.to_string(), "name": one.collection.to_string(), "behind_ms": one.behind_ms})
     });
@@ -113,9 +108,9 @@ async fn describe_with_ids(shared: &Shared, role: Role) -> Json {
     Json(json!({
         "now_ms": now_ms,
         "role": role,
-        "protection": alarms.first().cloned().unwrap_or_else(without_alarm),
+        "protection": banner,
         "alarms": alarms,
-        "status": summarize(shared, catalog, &health, silence),
+        "status": summarize(shared, catalog, &health),
         "rpo_ms": health.rows_rpo_ms.or(health.metadata_rpo_ms),
         "rows_rpo_ms": health.rows_rpo_ms,
         "metadata_rpo_ms": health.metadata_rpo_ms,
@@ -137,13 +132,8 @@ async fn describe_with_ids(shared: &Shared, role: Role) -> Json {
 }
 
 /// What `eyrie status` shows, from the evidence of this process.
-fn summarize(shared: &Shared, catalog: Option<&Catalog>, health: &Health, silence: Option<Finding>) -> Summary {
-    let is_running = catalog.is_some_and(is_backup_running) || shared.monitor.status.now().running;
-    let agent = match catalog {
-        _ if is_running => AgentState::Running,
-        Some(_) => AgentState::Stopped,
-        None => AgentState::Unknown,
-    };
+fn summarize(shared: &Shared, catalog: Option<&Catalog>, health: &Health) -> Summary {
+    let is_running = health.agent == AgentState::Running;
     let copy = |replica: &ReplicaStatus| ReplicaCopy {
         name: replica.name.clone(),
         address: replica.address.clone(),
@@ -157,13 +147,10 @@ fn summarize(shared: &Shared, catalog: Option<&Catalog>, health: &Health, silenc
         config: &shared.config,
         catalog,
         protection: health.protection.as_ref(),
-        assessment: &health.assessment.clone().with(silence),
+        assessment: &health.assessment,
         replicas: health.replicas.iter().map(copy).collect(),
-        agent,
-        // the banner shows them
-        agent_warnings: Vec::new(),
+        agent: health.agent,
         obstacles: Vec::new(),
-        shared_place: shared.shared_place,
         releases: shared.monitor.status.now().milvus_releases,
         advisor: Advisor { flags: ArchiveFlags::NONE, has_source: true, is_backup_running: is_running, is_replica },
     })

@@ -22,6 +22,7 @@ const MAX_UNFLUSHED: &str = "60s";
 const MILVUS_PASSWORD: &str = "milvus-password";
 /// The beginning of the names of the secrets with the addresses of `--notify`.
 const WEBHOOK: &str = "notify-";
+const HEARTBEAT: &str = "heartbeat";
 pub(super) const HEADER: &str = "# Written by `eyrie backup init`, which keeps your changes.\n";
 
 /// The section `archive`, and the secrets that it refers to.
@@ -51,6 +52,8 @@ pub struct Access {
     pub server_name: Option<String>,
     /// The webhooks that get notices.
     pub webhooks: Vec<Secret>,
+    /// The address that gets the heartbeat.
+    pub heartbeat: Option<Secret>,
 }
 
 impl Access {
@@ -67,6 +70,7 @@ impl Access {
             login: login.map(|(name, password)| Login { name: name.to_owned(), secret: Secret::new(password) }),
             server_name: None,
             webhooks: webhooks.map(|address| Secret::new(address)).collect(),
+            heartbeat: read_used(HEARTBEAT).map(|address| Secret::new(address)),
         }
     }
 }
@@ -100,12 +104,14 @@ pub fn agent_files(milvus: &Milvus, layout: &Layout, archive: &Archive, keys: &K
         mapping([("webhook-from", files.add(&format!("{WEBHOOK}{}", at + 1), address.expose()))])
     };
     let notify: Vec<Value> = access.webhooks.iter().enumerate().map(&mut add_webhook).collect();
+    let heartbeat = access.heartbeat.as_ref().map(|address| files.add(HEARTBEAT, address.expose()));
     let identity = keys.identity.as_ref().map(|key| files.add(IDENTITY, key));
     let agent = mapping([
         ("listen", layout.listen.as_str().into()),
         ("drill", optional(identity.as_ref().map(|_| DRILL_SCHEDULE))),
         ("drill-identity", optional(identity)),
         ("notify", optional((!notify.is_empty()).then_some(notify))),
+        ("heartbeat-from", optional(heartbeat)),
     ]);
     let config = mapping([
         ("source", source),

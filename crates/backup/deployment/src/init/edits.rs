@@ -13,7 +13,7 @@ const OF_FLAGS: [&str; 4] = ["recipients", "milvus.queue", "agent.drill", "agent
 const CONSTANT: [&str; 4] =
     ["agent.listen", "agent.drill", "services.eyrie-agent.restart", "services.eyrie-agent.stop_grace_period"];
 /// The keys that a new file has only if a flag or the installed file has them.
-const ASKED_FOR: [&str; 3] = ["milvus.user", "milvus.password", "agent.notify"];
+const ASKED_FOR: [&str; 4] = ["milvus.user", "milvus.password", "agent.notify", "agent.heartbeat-from"];
 
 /// The keys that the user had changed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -182,7 +182,7 @@ impl Case<'_> {
     /// "Nothing is lost" needs every check to pass.
     fn confirm_intact(&self, live: &Live) -> Result<()> {
         let archive = &self.findings.archive;
-        if let (Some(loss), false) = (&archive.loss, archive.is_clean_up) {
+        if let (Some(loss), false) = (&archive.loss, archive.is_dropped) {
             return Err(refusal(format!("etcd is running, but has lost data: {}", loss.what)).advise(format!(
                 "to roll back all of Milvus, run {}. To restore single collections, see `{} --help`. If the loss was \
                  intended, run {}",
@@ -227,8 +227,9 @@ impl Case<'_> {
         // a rollback would undo the writes to the collections that are left
         let Some(loss) = &archive.loss else { return Ok(()) };
         Err(refusal(format!("Milvus works, but most collections were dropped: {}", loss.what)).advise(format!(
-            "to restore the collections into the running Milvus, run {}. If the drops were intended, run {}. To \
-             restore the collections and also undo all later writes, run {}",
+            "to restore a collection into the running Milvus, run {}; for all of a database, run {}. If the drops \
+             were intended, run {}. To restore the collections and also undo all later writes, run {}",
+            self.command_of_agent(&command!("restore --collection NAME --at before-drop")),
             self.command_of_agent(&command!("restore --database default --at before-drop")),
             self.command_of_agent(&command!("acknowledge")),
             self.command_before(loss)

@@ -279,9 +279,9 @@ pub struct Archive {
     pub was_just_written: bool,
     /// A large loss of collections.
     pub loss: Option<Loss>,
-    /// Whether Milvus has dropped these collections, and has gone on with others.
+    /// Whether clients have dropped these collections.
     #[serde(default)]
-    pub is_clean_up: bool,
+    pub is_dropped: bool,
     /// The store has recently got older or other data, without a restore.
     pub setback: Option<Loss>,
     /// A recent loss of messages in the queue.

@@ -20,6 +20,10 @@ pub(super) struct AccessFlags {
     /// Send alarms to this webhook: Slack, Teams, Feishu, Lark, DingTalk, PagerDuty, or any other; may be repeated
     #[arg(long, value_name = "URL")]
     pub(super) notify: Vec<String>,
+    /// Request this URL every minute while all is well, so that a service such as Healthchecks.io or Uptime Kuma notices an
+    /// agent that is gone
+    #[arg(long, value_name = "URL")]
+    pub(super) heartbeat: Option<String>,
 }
 
 impl AccessFlags {
@@ -65,7 +69,7 @@ pub(in crate::backup) fn ask_hidden(prompt: &str) -> Option<String> {
     typed.ok().filter(|line| !line.is_empty())
 }
 
-fn ask(prompt: &str) -> Option<String> {
+pub(super) fn ask(prompt: &str) -> Option<String> {
     eprint!("{prompt}");
     std::io::stdin().lines().next()?.ok().filter(|line| !line.is_empty())
 }

@@ -8,6 +8,7 @@ mod inside;
 mod key_flags;
 mod rehearsal;
 mod report;
+mod risks;
 mod verify;
 mod workers;
 
@@ -128,10 +129,10 @@ impl Init {
         }
 
         // an error may refer to what was found
-        let prepared = prepare(&self.request(), &self).inspect_err(|_| facts::print(true));
+        let prepared = prepare(&self.request(), &self).inspect_err(|_| facts::print());
         let prepared = prepared.map_err(|error| refused(error.safe(NOT_INSTALLED)))?;
         let outcome = self.apply(&prepared);
-        facts::print(true);
+        facts::print();
         // also after a failure, since the agent may already encrypt to this key
         line(&format!("\n{}", prepared.key_advice));
         outcome.map_err(failed)
@@ -142,6 +143,7 @@ impl Init {
             assignments: self.set.clone(),
             keys: self.keys.to_choice(),
             webhooks: self.access.notify.clone(),
+            heartbeat: self.access.heartbeat.clone(),
             replaces: self.replace,
             names_image: self.image.is_some(),
             continues_archive: self.continue_archive,
@@ -197,6 +199,7 @@ impl Init {
         store_record()?;
         let is_protected = report::conclude(prepared, &outcome, &self.rehearse(prepared));
         report::describe_agent(prepared);
+        risks::settle(site.as_ref(), &outcome.verdict.findings);
         Ok(if is_protected { DONE } else { FAILED })
     }
 

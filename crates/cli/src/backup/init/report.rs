@@ -113,7 +113,11 @@ pub(super) fn conclude(prepared: &Prepared, outcome: &Outcome, rehearsal: &Rehea
         Some((cause, next)) => {
             line(&format!("NOT PROTECTED YET: the backup is running, but {cause}.\n  Next: {next}."))
         }
-        None => line(outcome.headline),
+        None => line(&outcome.write_headline()),
+    }
+
+    for finding in outcome.verdict.findings.iter().filter(|finding| finding.risk().is_none()) {
+        line(&format!("Problem: {}.\n  Next: {}.", finding.sentence, finding.next));
     }
 
     let unchecked = match (&prepared.findings.api, &rehearsal.found.unchecked_rows) {
@@ -131,7 +135,7 @@ pub(super) fn conclude(prepared: &Prepared, outcome: &Outcome, rehearsal: &Rehea
 
     let is_protected = outcome.is_healthy && obstacle.is_none();
     line("");
-    facts::print(!is_protected);
+    facts::print();
     is_protected
 }
 
@@ -149,9 +153,6 @@ pub(super) fn describe_agent(prepared: &Prepared) {
         line(&format!(
             "The web console is at the agent's http://127.0.0.1:9280 by default, with the token in {token}."
         ));
-    }
-    if agent["notify"].is_null() {
-        line("To get notifications of alarms, run the same command with --notify URL.");
     }
     line(&format!(
         "To check the backup at any time, run `{}` in this folder.",

@@ -2,11 +2,14 @@
 
 use std::time::{Duration, Instant};
 
+use eyrie_agent::assessment::ShownFinding;
 use eyrie_archive::wording::duration;
+use eyrie_catalog::assessment::{AlarmKind, EvidenceDepth, Level, Question};
 use eyrie_deployment::init::config::IDENTITY;
 use eyrie_deployment::init::{AgentFiles, AgentState, Site};
-use eyrie_deployment::{Error, ErrorKind, Output, Result};
+use eyrie_deployment::{Error, ErrorKind, Result};
 use eyrie_text::{ArchiveFlags, command, command_name};
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::{FOR_INIT, facts, inside};
@@ -23,9 +26,6 @@ const POLL: Duration = Duration::from_secs(3);
 /// Time between two lines of progress; a first copy can take hours.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 
-/// The state of the alarms that are about the source's health, and not about its backup.
-const SOURCE_ALARM: &str = "cluster_critical";
-
 const NOT_PROTECTED: &str = "The agent is installed, but MILVUS IS NOT PROTECTED YET";
 const STOPPED: &str = "the agent has stopped";
 const OTHER_AGENT: &str = "the agent that responds at `agent.listen` has another source or archive than eyrie.yaml";
@@ -40,10 +40,46 @@ pub(super) struct Start {
 }
 
 pub(super) struct Outcome {
-    pub(super) headline: &'static str,
+    pub(super) verdict: Verdict,
     pub(super) is_healthy: bool,
     pub(super) archives_queue: bool,
     pub(super) warnings: Vec<String>,
+}
+
+/// What `status` says where the agent runs.
+#[derive(Deserialize)]
+pub(super) struct Verdict {
+    headline: String,
+    pub(super) findings: Vec<ShownFinding>,
+    tested_at_ms: Option<u64>,
+}
+
+impl Outcome {
+    pub(super) fn write_headline(&self) -> String {
+        let Verdict { headline, findings, .. } = &self.verdict;
+        if findings.is_empty() {
+            "Milvus is protected: the backup is running, and a restore was tested.".into()
+        } else if findings.iter().all(|finding| finding.risk().is_some()) {
+            format!("{headline} The backup is running, and a restore was tested.")
+        } else {
+            headline.clone()
+        }
+    }
+}
+
+impl Verdict {
+    fn read(site: &dyn Site) -> Result<Self> {
+        let config = site.layout().config.to_string_lossy();
+        let output = site.eyrie().output(&["status", "--config", &config, "--output", "json", FOR_INIT], b"")?;
+        serde_json::from_str(&output.stdout)
+            .map_err(|_| unprotected(site, &format!("the archive cannot be examined: {}", output.error_summary())))
+    }
+}
+
+/// Whether the backup does not work. A problem of Milvus or of its etcd is shown, but is no fault of the installation.
+fn fails_init(finding: &ShownFinding) -> bool {
+    finding.question == Question::Restore
+        || finding.level == Level::Critical && finding.kind != AlarmKind::ClusterCritical
 }
 
 /// What the agent's status has said of its copies.
@@ -72,21 +108,17 @@ impl Copying {
 
 pub(super) fn verify(site: &dyn Site, files: &AgentFiles, start: Start) -> Result<Outcome> {
     let process = site.find_process();
-    let (status, verdict) = wait_for_point(site, files, start.is_new)?;
-    facts::note_detail(indent("Backup", &verdict));
+    let (status, before) = wait_for_point(site, files, start.is_new)?;
 
     let has_key = files.secrets.contains_key(IDENTITY);
-    let was_tested = !start.needs_drill
-        && status["last_drill"]["ok"] == true
-        && critical_states(&status).all(|state| state != "not_understood");
-    let status = if was_tested {
+    let was_tested = !start.needs_drill && before.findings.iter().all(|finding| finding.depth != EvidenceDepth::Drill);
+    let verdict = if was_tested {
         facts::note("Drill     the last test restore succeeded");
-        status
+        before
     } else if has_key {
-        drill(site, !is_verbose())?;
-        wait_for_drill_result(site, files)?
+        drill(site, &before, !is_verbose())?
     } else {
-        status
+        before
     };
 
     if site.state()? != AgentState::Running {
@@ -97,7 +129,7 @@ pub(super) fn verify(site: &dyn Site, files: &AgentFiles, start: Start) -> Resul
         return Err(unprotected(site, "the agent has restarted while it was checked"));
     }
 
-    let mut warnings = alarms(&status);
+    let mut warnings = Vec::new();
     if !has_key {
         warnings.push(format!(
             "the agent has no private key, so it runs no drills (test restores). Run `{drill}` yourself",
@@ -105,17 +137,8 @@ pub(super) fn verify(site: &dyn Site, files: &AgentFiles, start: Start) -> Resul
         ));
     }
     warnings.extend(warn_of_clear_data(&status));
-    let has_ill_source = status["running"] == true && is_only_the_source_critical(&status);
-    let is_healthy = status["healthy"] == true || has_ill_source;
-    let headline = match (is_healthy, was_tested || has_key) {
-        (false, _) => "NOT PROTECTED: the agent has a critical alarm.",
-        (true, true) if has_ill_source => {
-            "The backup is running, and a restore was tested. But MILVUS'S ETCD HAS A CRITICAL PROBLEM:"
-        }
-        (true, true) => "Milvus is protected: the backup is running, and a restore was tested.",
-        (true, false) => "Milvus is backed up, but NO RESTORE WAS TESTED.",
-    };
-    Ok(Outcome { headline, is_healthy, archives_queue: status["has_queue"] == true, warnings })
+    let is_healthy = !verdict.findings.iter().any(fails_init);
+    Ok(Outcome { verdict, is_healthy, archives_queue: status["has_queue"] == true, warnings })
 }
 
 /// An archive that is continued with a key keeps its earlier files as they are.
@@ -130,8 +153,8 @@ fn warn_of_clear_data(status: &Value) -> Option<String> {
     })
 }
 
-/// Returns the agent's status, and the output of `check`.
-fn wait_for_point(site: &dyn Site, files: &AgentFiles, is_new: bool) -> Result<(Value, String)> {
+/// Returns the agent's status, and the verdict, once only a drill is missing.
+fn wait_for_point(site: &dyn Site, files: &AgentFiles, is_new: bool) -> Result<(Value, Verdict)> {
     let mut progress_at = Instant::now();
     let mut copying = Copying::default();
     let mut shown = String::new();
@@ -154,8 +177,9 @@ fn wait_for_point(site: &dyn Site, files: &AgentFiles, is_new: bool) -> Result<(
             AgentState::Failing(why) => return Err(unprotected(site, &format!("the agent is not running: {why}"))),
             AgentState::Absent | AgentState::Stopped => return Err(unprotected(site, STOPPED)),
         };
-        if critical_states(&status).any(|state| state == "source_emptied") {
-            return Err(Error::new(ErrorKind::Failed, alarms(&status).join("; "))
+        let alarms = Vec::<ShownFinding>::deserialize(&status["alarms"]).unwrap_or_default();
+        if let Some(emptied) = alarms.iter().find(|alarm| alarm.kind == AlarmKind::SourceEmptied) {
+            return Err(Error::new(ErrorKind::Failed, emptied.sentence.clone())
                 .safe("The archive still contains the lost data")
                 .advise(concat!(
                     "to restore Milvus, run `",
@@ -166,20 +190,23 @@ fn wait_for_point(site: &dyn Site, files: &AgentFiles, is_new: bool) -> Result<(
         let pending = match pending {
             Some(pending) => pending,
             // the archive itself must confirm what the agent says
-            None => match check_archive(site)? {
-                (true, checked) => return Ok((status, checked.stdout)),
-                (false, checked) => {
-                    checked.stdout.lines().next().map_or_else(|| checked.error_summary(), str::to_owned)
+            None => {
+                let verdict = Verdict::read(site)?;
+                match verdict.findings.iter().find(|one| fails_init(one) && one.depth != EvidenceDepth::Drill) {
+                    Some(finding) => finding.sentence.clone(),
+                    None => return Ok((status, verdict)),
                 }
-            },
+            }
         };
 
         if copying.has_advanced(&status) {
             progress_at = Instant::now();
         }
-        alarm_at = has_lasting_alarm(&status).then(|| alarm_at.unwrap_or_else(Instant::now));
+        alarm_at = alarms.iter().any(is_lasting).then(|| alarm_at.unwrap_or_else(Instant::now));
         if progress_at.elapsed() > STALL_LIMIT || alarm_at.is_some_and(|at| at.elapsed() > ALARM_LIMIT) {
-            let causes: Vec<String> = std::iter::once(pending).chain(alarms(&status)).collect();
+            let others = alarms.iter().filter(|alarm| fails_init(alarm));
+            let others = others.map(|alarm| format!("{} ({})", alarm.sentence, alarm.next));
+            let causes: Vec<String> = std::iter::once(pending).chain(others).collect();
             return Err(unprotected(site, &format!("the backup makes no progress: {}", causes.join("; "))));
         }
         if pending != shown && shown_at.is_none_or(|at| at.elapsed() > PROGRESS_INTERVAL) {
@@ -204,13 +231,6 @@ fn describe_other_agent() -> Error {
     )
 }
 
-/// Runs `check`. It also passes while the backup only waits for Milvus: after a restore, the agent starts first.
-fn check_archive(site: &dyn Site) -> Result<(bool, Output)> {
-    let config = site.layout().config.to_string_lossy();
-    let checked = site.eyrie().output(&["backup", "check", "--config", &config, FOR_INIT], b"")?;
-    Ok((checked.code == Some(0), checked))
-}
-
 /// What keeps this status from being that of a complete and current backup.
 fn find_pending(status: &Value) -> Option<String> {
     let protection = &status["protection"];
@@ -231,27 +251,21 @@ fn find_pending(status: &Value) -> Option<String> {
         })
     } else if status["has_queue"] == true && !has_rows {
         Some("the message queue is not archived yet".to_owned())
+    } else if status["has_reported"] != true {
+        Some("the agent has not stored its findings yet".to_owned())
     } else {
         None
     }
 }
 
-/// Whether the backup has a critical alarm that a long first copy does not explain.
-fn has_lasting_alarm(status: &Value) -> bool {
-    critical_states(status).any(|state| !matches!(state, "stopped" | "never_backed_up" | "behind" | SOURCE_ALARM))
+/// Whether this is a critical alarm that a long first copy does not explain.
+fn is_lasting(alarm: &ShownFinding) -> bool {
+    use AlarmKind::{Behind, ClusterCritical, NeverBackedUp, Stopped};
+    alarm.level == Level::Critical && !matches!(alarm.kind, Stopped | NeverBackedUp | Behind | ClusterCritical)
 }
 
-/// Whether there are critical alarms, and all are about the source, such as its slow disk.
-fn is_only_the_source_critical(status: &Value) -> bool {
-    critical_states(status).next().is_some() && critical_states(status).all(|state| state == SOURCE_ALARM)
-}
-
-fn critical_states(status: &Value) -> impl Iterator<Item = &str> {
-    let alarms = status["alarms"].as_array().into_iter().flatten();
-    alarms.filter(|alarm| alarm["level"] == "critical").map(|alarm| alarm["state"].as_str().unwrap_or_default())
-}
-
-fn drill(site: &dyn Site, is_brief: bool) -> Result<()> {
+/// Returns the verdict after the drill.
+fn drill(site: &dyn Site, before: &Verdict, is_brief: bool) -> Result<Verdict> {
     let layout = site.layout();
     let config = layout.config.display().to_string();
     let identity = layout.secrets.join(IDENTITY).display().to_string();
@@ -265,8 +279,12 @@ fn drill(site: &dyn Site, is_brief: bool) -> Result<()> {
     };
     let drilled = site.eyrie().stream(&args, b"", show)?;
     facts::note(indent("Drill", &drilled.stdout));
-    if drilled.code == Some(0) {
-        return Ok(());
+    // The verdict says if Milvus has kept the drill from comparing rows. After a restore, the agent starts before Milvus.
+    if let Some(code @ (0 | crate::backup::REFUSED)) = drilled.code {
+        let verdict = wait_for_drill_result(site)?;
+        if code == 0 || verdict.tested_at_ms != before.tested_at_ms {
+            return Ok(verdict);
+        }
     }
     if drilled.code == Some(crate::backup::UNKNOWN) {
         return Err(Error::new(ErrorKind::Failed, "this release of Eyrie cannot verify a restore of this Milvus")
@@ -278,31 +296,16 @@ fn drill(site: &dyn Site, is_brief: bool) -> Result<()> {
         .advise("fix the cause above, then run the same command again"))
 }
 
-/// The agent reads the result from the archive, and only then ends the alarm of an earlier drill.
-fn wait_for_drill_result(site: &dyn Site, files: &AgentFiles) -> Result<Value> {
+/// The agent reads the result from the archive, and only then repeats the checks that wait for a drill.
+fn wait_for_drill_result(site: &dyn Site) -> Result<Verdict> {
     let deadline = Instant::now() + ALARM_LIMIT;
     loop {
-        let status = inside::status(site, files)?;
-        if is_of_other_agent(&status) {
-            return Err(describe_other_agent());
-        }
-        let is_sound = status["healthy"] == true || is_only_the_source_critical(&status);
-        if (status["last_drill"]["ok"] == true && is_sound) || Instant::now() > deadline {
-            return Ok(status);
+        let verdict = Verdict::read(site)?;
+        if !verdict.findings.iter().any(fails_init) || Instant::now() > deadline {
+            return Ok(verdict);
         }
         std::thread::sleep(POLL);
     }
-}
-
-fn alarms(status: &Value) -> Vec<String> {
-    let text = |value: &Value| {
-        let text = value.as_str().unwrap_or_default();
-        // a last sentence with a colon introduces a command, which the status does not have
-        let whole = text.rsplit_once(". ").filter(|_| text.ends_with(':')).map_or(text, |(before, _)| before);
-        whole.trim_end_matches('.').to_owned()
-    };
-    let alarms = status["alarms"].as_array().into_iter().flatten();
-    alarms.map(|alarm| format!("{}. {}", text(&alarm["sentence"]), text(&alarm["advice"]))).collect()
 }
 
 fn unprotected(site: &dyn Site, cause: &str) -> Error {
@@ -327,7 +330,7 @@ mod tests {
 
     #[test]
     fn check_and_drill_accept_the_flag_for_init() {
-        for command in ["check", "drill"] {
+        for command in ["status", "drill"] {
             assert!(crate::backup::Arguments::try_parse_from(["backup", command, FOR_INIT]).is_ok(), "{command}");
         }
     }
@@ -339,19 +342,6 @@ mod tests {
         };
         assert!(!is_other(Some("own"), Some("own")));
         assert!(is_other(Some("other"), Some("own")) && is_other(None, Some("own")) && is_other(None, None));
-    }
-
-    #[test]
-    fn a_problem_of_the_source_is_not_one_of_the_backup() {
-        let with = |states: &[&str]| {
-            let alarms: Vec<Value> = states.iter().map(|state| json!({"level": "critical", "state": state})).collect();
-            let status = json!({ "alarms": alarms });
-            (is_only_the_source_critical(&status), has_lasting_alarm(&status))
-        };
-        assert_eq!(with(&[]), (false, false));
-        assert_eq!(with(&["cluster_critical"]), (true, false));
-        assert_eq!(with(&["cluster_critical", "behind"]), (false, false));
-        assert_eq!(with(&["cluster_critical", "drill_failed"]), (false, true));
     }
 
     #[test]
@@ -374,7 +364,7 @@ mod tests {
     #[test]
     fn only_a_running_backup_with_objects_and_rows_ends_the_wait() {
         let protection = json!({"restorable": {"state": "complete"}, "row_log": {"until_ms": 1, "gap": null}});
-        let good = json!({"running": true, "has_queue": true, "protection": protection});
+        let good = json!({"running": true, "has_reported": true, "has_queue": true, "protection": protection});
         assert_eq!(find_pending(&good), None);
 
         for (pointer, value) in [

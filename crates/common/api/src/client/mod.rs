@@ -20,7 +20,7 @@ use prost::bytes::Bytes;
 pub use address::{Address, AddressError};
 pub use connect::{ConnectError, dial, root_cause};
 pub use failure::{CallError, Disconnection};
-pub use page::{Page, page};
+pub use page::{Page, page, read_certificate};
 pub use range::{RangeReader, prefix_end};
 pub use session::Session;
 

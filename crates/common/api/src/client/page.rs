@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_tls::Tls;
+use eyrie_tls::{Tls, TlsFiles};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::connect::stream;
@@ -46,6 +46,12 @@ pub async fn page(address: &Address, tls: &Tls, path: &str, limit: Duration) -> 
         Ok(Page { certificate, ..page })
     };
     tokio::time::timeout(limit, getting).await.map_err(|_| ConnectError::NoResponse(limit))?
+}
+
+/// The certificate that a server shows, valid or not. Nothing is sent after the handshake.
+pub async fn read_certificate(address: &Address, limit: Duration) -> Option<Vec<u8>> {
+    let tls = Tls::read(&TlsFiles { insecure_skip_verify: true, ..TlsFiles::default() }).ok()?;
+    tokio::time::timeout(limit, stream(address, Some(tls))).await.ok()?.ok()?.1
 }
 
 fn read(answer: &[u8]) -> Option<Page> {

@@ -314,24 +314,9 @@ impl Copier {
     }
 
     async fn check_lineage(&self, origin: &Catalog, replica: &Catalog) -> Result<()> {
-        replica::check_origin(origin, replica)?;
-        replica::check_stranded_copies(origin, replica)?;
-        let Some(known) = replica.replica() else {
-            // a backup is about to record its first snapshot here
-            return if is_guest(replica.writer()) { Ok(()) } else { Err(no_replica()) };
-        };
-
-        if let Some(position) = known.position
-            && let Some(content) = catalog::read_file(
-                self.origin.unguarded().bucket(),
-                &names::record(position.head.seq),
-                RECORD_BYTES_MAX as u64,
-            )
-            .await?
-        {
-            replica::check_pinned_record(replica, &content)?;
-        }
-        Ok(())
+        check_continuity(&self.origin, origin, replica).await?;
+        // a backup is about to record its first snapshot here
+        if replica.replica().is_some() || is_guest(replica.writer()) { Ok(()) } else { Err(no_replica()) }
     }
 
     /// The writer of the last round, unless another one has written since.
@@ -362,6 +347,21 @@ fn about_replica(error: Error) -> Error {
         return error;
     }
     error.advise_further(". To run a command on the replica, use --replica NAME or --archive ADDRESS")
+}
+
+/// Checks that a copy can continue the replica. `origin` is the catalog of `archive`, read after that of the replica.
+///
+/// # Errors
+/// A copy would remove what only the replica has, or the archive's bucket has failed.
+pub async fn check_continuity(archive: &Archive, origin: &Catalog, replica: &Catalog) -> Result<()> {
+    replica::check_origin(origin, replica)?;
+    replica::check_stranded_copies(origin, replica)?;
+    let Some(position) = replica.replica().and_then(|known| known.position) else { return Ok(()) };
+    let name = names::record(position.head.seq);
+    if let Some(content) = catalog::read_file(archive.unguarded().bucket(), &name, RECORD_BYTES_MAX as u64).await? {
+        replica::check_pinned_record(replica, &content)?;
+    }
+    Ok(())
 }
 
 fn no_replica() -> Error {

@@ -98,7 +98,7 @@ fn still_applies(catalog: &Catalog, record: &RecordBody) -> Result<bool> {
         RecordBody::Drilled(drilled) => Ok(catalog.full(drilled.full).is_some()),
         RecordBody::ObjectsMirrored(repair) if repair.objects == 0 && repair.mirrored_to.is_none() => Ok(true),
         RecordBody::Held(held) => catalog.check_hold(*held).map_err(rejected),
-        RecordBody::Released(_) | RecordBody::Acknowledged(_) => Ok(true),
+        RecordBody::Released(_) | RecordBody::Acknowledged(_) | RecordBody::Accepted(_) => Ok(true),
         RecordBody::KeysChanged(changed) => super::keys::check_not_in_use(catalog, changed).map(|()| true),
         RecordBody::Expired(forgotten) if forgotten.objects.is_none() => {
             check_forget(catalog, forgotten).map(|()| true).map_err(rejected)

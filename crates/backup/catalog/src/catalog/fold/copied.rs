@@ -208,6 +208,7 @@ impl Catalog {
             CopiedItem::KeyState(keys) => self.key_state = self.key_state.with(&keys),
             CopiedItem::Hold(hold) => _ = self.holds.insert(hold.held.label, hold),
             CopiedItem::Released(label) => _ = self.holds.remove(&label),
+            CopiedItem::Oversight(shared) => self.adopt_oversight(seq, *shared),
             CopiedItem::Index(piece) => self.add_piece(seq, piece),
             CopiedItem::Damaged(files) => files.iter().for_each(|file| self.note_damaged(file)),
             CopiedItem::Repaired(paths) => paths.iter().for_each(|path| self.found_well(path)),

@@ -142,6 +142,7 @@ impl Catalog {
         }
         let drill = Past { seq, at_ms, what: drilled.clone() };
         self.settle_drills(&drill);
+        self.oversight.note_drill(at_ms, drilled);
         remember(&mut self.drills, drill);
     }
 

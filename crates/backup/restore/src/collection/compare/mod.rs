@@ -45,6 +45,9 @@ use crate::limits::{COMPARED_COLLECTIONS_MAX, COMPARISON_BUDGET_LEN};
 /// The first release that counts rows in a query, and tells its time.
 const COUNTS_SINCE: Version = Version(2, 3, 0);
 
+/// The kind of error of a request that Milvus has failed or rejected.
+const FAILED_REQUEST: ErrorKind = ErrorKind::SourceUnavailable;
+
 /// Where the drills of any host have left off.
 pub fn read_turn(catalog: &Catalog) -> Option<ComparisonTurn> {
     catalog.drills().iter().rev().find_map(|drill| drill.what.turn.clone())
@@ -64,6 +67,7 @@ pub async fn compare(
         report.turn.differing.clear();
         report.obstacle = Some("`agent.drill-compare-bytes` is 0".into());
     } else if let Err(error) = compare_newest_point(config, archive, &mut report, reporter).await {
+        report.has_failed_request |= error.kind == FAILED_REQUEST;
         report.obstacle = Some(error.what());
     }
     report
@@ -140,7 +144,10 @@ async fn compare_in_turn(
             Ok(Some(outcome)) => outcome,
             Ok(None) => break,
             Err(error) if error.kind == ErrorKind::Damaged => ComparisonOutcome::Damaged { reason: error.what() },
-            Err(error) => ComparisonOutcome::NotCompared { reason: error.what() },
+            Err(error) => {
+                report.has_failed_request |= error.kind == FAILED_REQUEST;
+                ComparisonOutcome::NotCompared { reason: error.what() }
+            }
         };
 
         turn::advance(&mut report.turn, id, &outcome);

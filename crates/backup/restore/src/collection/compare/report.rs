@@ -13,6 +13,9 @@ use serde::Serialize;
 pub struct ComparisonReport {
     /// Why no collection was compared, if they have that in common.
     pub obstacle: Option<String>,
+    /// Whether Milvus has failed or rejected a request.
+    #[serde(skip)]
+    pub(super) has_failed_request: bool,
     /// The collections whose turn it was.
     pub collections: Vec<CollectionComparison>,
     /// The number of collections in the archive.
@@ -90,6 +93,11 @@ impl ComparisonReport {
     pub fn has_compared_none(&self) -> bool {
         (self.obstacle.is_some() || self.all_collections > 0)
             && self.collections.iter().all(|one| one.outcome.rows().is_none())
+    }
+
+    /// Whether no collection was compared, because Milvus has not let that happen.
+    pub fn is_blocked(&self) -> bool {
+        self.has_failed_request && self.has_compared_none()
     }
 
     /// One line without names.

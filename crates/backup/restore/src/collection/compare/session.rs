@@ -152,14 +152,15 @@ pub(super) fn conclude(
 
 /// Limits the time of a call. The advice of its error is about `backup.yaml`, and is dropped.
 pub(super) async fn ask<T>(call: impl Future<Output = eyrie_milvus_logical::Result<T>>) -> Result<T> {
-    match tokio::time::timeout(COMPARISON_CALL_LIMIT, call).await {
-        Ok(Ok(response)) => Ok(response),
+    let cause = match tokio::time::timeout(COMPARISON_CALL_LIMIT, call).await {
+        Ok(Ok(response)) => return Ok(response),
         Ok(Err(error)) if error.kind == eyrie_milvus_logical::ErrorKind::Denied => {
-            Err(obstacle(format!("{}; set `milvus.user` to a user with permission to query", error.line())))
+            format!("{}; set `milvus.user` to a user with permission to query", error.line())
         }
-        Ok(Err(error)) => Err(obstacle(error.line())),
-        Err(_) => Err(obstacle(format!("Milvus has not responded within {} s", COMPARISON_CALL_LIMIT.as_secs()))),
-    }
+        Ok(Err(error)) => error.line().to_string(),
+        Err(_) => format!("Milvus has not responded within {} s", COMPARISON_CALL_LIMIT.as_secs()),
+    };
+    Err(eyrie_archive::Error::new(super::FAILED_REQUEST, cause))
 }
 
 /// Removes the partitions that are not loaded. Returns the names of the others, unless these are all.
