@@ -14,6 +14,12 @@ fn late_statistics_complete_the_revisions_before_a_gap() -> Verdict {
     Ok(Campaign::from_env()?.with_histories(history)?.run()?)
 }
 
+#[test]
+fn a_replica_has_the_same_last_drill_after_the_clock_was_set_back() -> Verdict {
+    let history = "flush take change-clock:117 take complete-setup:0 change-clock:29 take complete-setup:1";
+    Ok(Campaign::from_env()?.with_histories(history)?.run()?)
+}
+
 /// In the first history, a rebuilt index has a possible use of a damaged object. In the others, a lost record makes the
 /// origin doubt a revision.
 #[test]

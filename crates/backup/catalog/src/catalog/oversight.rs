@@ -162,6 +162,9 @@ fn merge_drills(own: &mut Vec<Past<Drilled>>, copied: Vec<Past<Drilled>>, seq: S
     }
     let is_own = |drill: &Past<Drilled>| !drill.what.is_copied() && own.iter().all(|one| one.at_ms != drill.at_ms);
     let kept: Vec<_> = earlier.into_iter().filter(is_own).collect();
-    own.extend(kept);
-    own.sort_by_key(|drill| drill.at_ms);
+    // The copied ones keep their order, which is not that of their times if the origin's clock was set back.
+    for drill in kept {
+        let position = own.iter().rposition(|other| other.at_ms <= drill.at_ms).map_or(0, |before| before + 1);
+        own.insert(position, drill);
+    }
 }
