@@ -2,6 +2,7 @@
 //!
 //! The writer can't do this: it has the catalog in memory, and does not notice if the bucket loses it.
 
+use eyrie_capture::maintenance::verify::accepted;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -228,10 +229,11 @@ impl ArchiveFollower {
 
     async fn read(&mut self) -> Result<Reading> {
         // the console shows the history
-        let reading = match self.config.console.enabled {
+        let mut reading = match self.config.console.enabled {
             true => self.archive.read_catalog().await?,
             false => self.archive.read_recent_catalog().await?,
         };
+        reading.damage = accepted::leave_out(&self.archive, &reading.catalog, reading.damage).await?;
         self.probe_snapshot(&reading.catalog).await?;
         self.read_at = Some(Instant::now());
         Ok(reading)

@@ -37,11 +37,6 @@ pub fn is_writing(writer: &WriterId, written_at: UnixMillis) -> bool {
     is_recent(written_at) && !is_dead(writer) && !is_guest(writer)
 }
 
-/// Whether a writer ran on this machine, and its process is gone.
-pub fn has_ended(writer: &WriterId) -> bool {
-    is_dead(writer)
-}
-
 /// The refusal to write beside a backup that runs on an archive of an earlier format. That backup is of an earlier
 /// release, since this one would have migrated the archive.
 pub fn refuse_migration(catalog: &Catalog) -> Error {

@@ -3,7 +3,8 @@
 use std::net::Ipv4Addr;
 
 use eyrie_archive::config::Config;
-use eyrie_archive::running_backup::{has_ended, is_writing};
+use eyrie_archive::is_dead;
+use eyrie_archive::running_backup::is_writing;
 use eyrie_catalog::assessment::{Check, Finding, Stop};
 use eyrie_catalog::catalog::AgentReport;
 use eyrie_catalog::{Catalog, UnixMillis, WriterId};
@@ -89,7 +90,7 @@ impl AgentTrace {
             has_said_so.then_some(Stop::Ended)
         } else if self.writer != report.agent && self.is_writing() {
             None
-        } else if has_said_so || has_ended(&report.agent) {
+        } else if has_said_so || is_dead(&report.agent) {
             Some(Stop::Ended)
         } else {
             (!self.is_writing()).then_some(Stop::Silent(self.written_at))

@@ -17,7 +17,7 @@ const VERDICT_POLL: Duration = Duration::from_secs(1);
 
 pub(crate) async fn keep(agent: &AgentSection, status: &Status, reporter: &Reporter) -> Infallible {
     let Some(target) = agent.heartbeat_target() else { return std::future::pending().await };
-    let receiver = format!("{} (heartbeat)", describe_receiver(&target));
+    let receiver = describe(&target);
     // its own failure does not stop the heartbeat
     let is_well = || {
         let health = status.health();
@@ -43,6 +43,10 @@ pub(crate) async fn keep(agent: &AgentSection, status: &Status, reporter: &Repor
         status.note(|facts| facts.failed_heartbeat = finding);
         tokio::time::sleep(if failing_since.is_some() { NOTICE_RETRY_MAX } else { HEARTBEAT_EVERY }).await;
     }
+}
+
+pub(super) fn describe(target: &Target) -> String {
+    format!("{} (heartbeat)", describe_receiver(target))
 }
 
 /// Healthchecks.io and every release of Uptime Kuma take a `GET`.

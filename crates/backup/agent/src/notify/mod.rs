@@ -86,14 +86,14 @@ pub async fn send_test_notice(config: &Config) -> Vec<(String, Result<(), AgentE
     let test = async |target| (describe_receiver(target), deliver(target, &notice).await);
     let mut results = join_all(config.agent.notify.iter().map(test)).await;
     if let Some(target) = config.agent.heartbeat_target() {
-        results.push((format!("{} (heartbeat)", describe_receiver(&target)), heartbeat::beat(&target).await));
+        results.push((heartbeat::describe(&target), heartbeat::beat(&target).await));
     }
     results
 }
 
 /// Names everything that learns of an alarm.
 pub(crate) fn list_receivers(agent: &AgentSection) -> Vec<String> {
-    let heartbeat = agent.heartbeat_target().map(|target| format!("{} (heartbeat)", describe_receiver(&target)));
+    let heartbeat = agent.heartbeat_target().as_ref().map(heartbeat::describe);
     agent.notify.iter().map(describe_receiver).chain(heartbeat).collect()
 }
 

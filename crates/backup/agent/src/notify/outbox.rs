@@ -51,6 +51,9 @@ struct Outbox {
     /// In the order of `agent.notify`.
     #[serde(default)]
     queues: Vec<Queue>,
+    /// Why the file does not have this state.
+    #[serde(skip)]
+    unsaved: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -136,15 +139,14 @@ impl Notifications {
                 .tracker
                 .inherit(last.alarms.iter().filter_map(|(name, subject)| Some((find_kind(name)?, subject.clone()))));
         }
-        self.save(&outbox);
+        self.save(&mut outbox);
     }
 
-    /// The receivers for which a notification has been waiting for long.
+    /// The receivers for which a notification has been waiting for long, or would be lost by a restart.
     pub(crate) fn find_undelivered(&self, now: UnixMillis) -> Vec<Finding> {
         let outbox = self.outbox();
         let overdue = outbox.queues.iter().zip(&self.0.targets).filter_map(|(queue, target)| {
-            let waited_ms = now.unsigned().saturating_sub(queue.pending.front()?.at_ms);
-            let cause = queue.failure.clone().filter(|_| waited_ms > NOTICE_OVERDUE_MS)?;
+            let cause = queue.explain_delay(now, outbox.unsaved.as_deref())?;
             Some(Finding::Undelivered { receiver: describe_receiver(target), cause })
         });
         overdue.collect()
@@ -207,19 +209,17 @@ impl Notifications {
         } else if let Some(at) = queue.pending.iter().position(|pending| pending == notice) {
             queue.pending.remove(at);
             queue.failure.take_if(|_| at == 0);
-            self.save(&outbox);
+            self.save(&mut outbox);
         }
     }
 
     fn enqueue(&self, mut outbox: MutexGuard<'_, Outbox>, notices: Vec<Notice>) {
         outbox.queues.iter_mut().for_each(|queue| queue.extend(notices.iter().cloned()));
-        self.save(&outbox);
+        self.save(&mut outbox);
     }
 
-    fn save(&self, outbox: &Outbox) {
-        if let Err(why) = state_file::write_durably(&self.0.path, outbox) {
-            self.0.reporter.warn(format!("{why}; notifications may be repeated or lost after a restart"));
-        }
+    fn save(&self, outbox: &mut Outbox) {
+        outbox.unsaved = state_file::write_durably(&self.0.path, outbox).err().map(|why| why.to_string());
         self.0.changed.send_replace(());
     }
 
@@ -252,6 +252,15 @@ impl Outbox {
 }
 
 impl Queue {
+    fn explain_delay(&self, now: UnixMillis, unsaved: Option<&str>) -> Option<String> {
+        let waited_ms = now.unsigned().saturating_sub(self.pending.front()?.at_ms);
+        let failure = self.failure.as_ref()?;
+        match unsaved {
+            Some(why) => Some(format!("{failure}. A restart of the agent would lose them: {why}")),
+            None => (waited_ms > NOTICE_OVERDUE_MS).then(|| failure.clone()),
+        }
+    }
+
     /// A full queue forgets the oldest notice that a later one about the same matter replaces, or else its oldest. The
     /// first one stays, since it may be on its way.
     fn extend(&mut self, notices: impl Iterator<Item = Notice>) {
@@ -303,6 +312,18 @@ mod tests {
 
         let events = |at: usize| outbox.queues[at].pending.iter().map(|one| one.event.as_str()).collect::<Vec<_>>();
         assert_eq!([events(0), events(1)], [vec![], vec!["backup-behind", "archive-damaged"]]);
+    }
+
+    #[test]
+    fn a_refused_notice_is_a_finding_once_it_is_overdue_or_only_in_memory() {
+        let pending = [notice("archive-damaged", AlarmKind::Damaged)].into();
+        let queue = Queue { receiver: Sha256::of(b""), pending, failure: Some("refused".into()) };
+        let now = UnixMillis::now();
+        let later = UnixMillis(now.0 + NOTICE_OVERDUE_MS.cast_signed() + 1);
+
+        assert_eq!(queue.explain_delay(now, None), None);
+        assert_eq!(queue.explain_delay(later, None).as_deref(), Some("refused"));
+        assert!(queue.explain_delay(now, Some("disk full")).is_some_and(|cause| cause.contains("disk full")));
     }
 
     #[test]
