@@ -33,6 +33,13 @@ fn an_import_of_milvus_3_0_8_counts_from_its_commit_on() -> Result<()> {
 }
 
 #[test]
+fn an_import_of_milvus_2_6_28_counts_once_it_is_completed() -> Result<()> {
+    let states = check_each_state("2.6.28-imports-rocksmq")?;
+    ensure!([4, 5].iter().all(|state| states.contains(state)), "{states:?}");
+    Ok(())
+}
+
+#[test]
 fn an_export_has_the_new_schemas_of_milvus_3_0_8() -> Result<()> {
     let milvus = Installation::unpack(RECORDING_OF_3_0_8)?;
     milvus.replay_with_backups()?;

@@ -18,17 +18,29 @@ pub struct SeenRows {
     counts: BTreeMap<SegmentId, u64>,
     /// The time of the last one in each channel.
     newest_ms: BTreeMap<String, UnixMillis>,
+    /// The time of each channel's last message that was not understood, and so may have been an insert.
+    unknown_ms: BTreeMap<String, UnixMillis>,
 }
 
 impl SeenRows {
     pub(super) fn new(since_ms: UnixMillis, is_streaming: bool) -> Self {
-        Self { since_ms, compares_counts: is_streaming, counts: BTreeMap::new(), newest_ms: BTreeMap::new() }
+        Self {
+            since_ms,
+            compares_counts: is_streaming,
+            counts: BTreeMap::new(),
+            newest_ms: BTreeMap::new(),
+            unknown_ms: BTreeMap::new(),
+        }
     }
 
     pub(super) fn add(&mut self, channel: &str, rows: Rows, at_ms: UnixMillis) {
         let count = self.counts.entry(rows.path.segment).or_default();
         *count = count.saturating_add(rows.count);
         self.newest_ms.insert(channel.to_owned(), at_ms);
+    }
+
+    pub(super) fn add_unknown(&mut self, channel: &str, at_ms: UnixMillis) {
+        self.unknown_ms.insert(channel.to_owned(), at_ms);
     }
 
     /// Compares a flush with its channel, which must have been read to its end since.
@@ -40,7 +52,8 @@ impl SeenRows {
 
         let from_ms = millis_of(flushed.from);
         let channel = channel.filter(|channel| from_ms > self.since_ms && from_ms >= channel.since_ms)?;
-        let is_provable = seen == 0 || self.compares_counts && flushed.is_final;
+        let is_understood = self.unknown_ms.get(&channel.name).is_none_or(|unknown_ms| *unknown_ms < from_ms);
+        let is_provable = is_understood && (seen == 0 || self.compares_counts && flushed.is_final);
         (is_provable && seen < flushed.count).then(|| UnseenRows {
             channel: channel.name.clone(),
             segment: flushed.segment.0,

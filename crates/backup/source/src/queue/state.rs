@@ -357,6 +357,7 @@ impl LogState {
         if !decoded.has_known_extent() {
             // an unreadable message has no time of its own
             self.part.count_unknown(self.newest);
+            self.seen.add_unknown(channel, millis_of(self.newest));
         }
     }
 }

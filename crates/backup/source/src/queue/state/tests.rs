@@ -62,6 +62,21 @@ fn only_the_last_tick_before_a_write_is_stored() {
 }
 
 #[test]
+fn flushed_rows_are_not_called_unseen_after_a_message_that_was_not_understood() {
+    let [from, to] = [1100, 1200].map(HybridTs::from_unix_ms);
+    let segment = eyrie_milvus_formats::ids::SegmentId(3);
+    let flushed =
+        eyrie_milvus_formats::wal::FlushedRows { segment, shard: "a_1v0".into(), from, to, count: 7, is_final: true };
+    let log = begin(&["a"]);
+
+    for (unknown_ms, is_unseen) in [(1099, true), (1100, false)] {
+        let mut seen = SeenRows::new(UnixMillis(0), true);
+        seen.add_unknown("a", UnixMillis(unknown_ms));
+        assert_eq!(seen.find_unseen(&flushed, log.mark.channels.first()).is_some(), is_unseen);
+    }
+}
+
+#[test]
 fn a_queue_without_the_last_read_message_is_not_continued() {
     let mut log = begin(&["a"]);
     log.take(0, vec![message(1, TICK, 1000), message(2, TICK, 1200)]).unwrap();

@@ -57,11 +57,24 @@ const KNOWN_NAMES: &[&str] = &[
     "valid_rows",
     "file_size_bytes",
     "index_file_keys",
+    // The releases after Milvus 3.0 have these too, which only describe files.
+    "file_size",
+    "memory_size",
+    "total_bytes",
+    "summary",
+    "file_size_missing_mask",
+    "memory_size_missing_mask",
+    "index_name",
+    "index_id",
+    "build_id",
+    "index_version",
+    "num_rows",
+    "serialized_size",
+    "mem_size",
+    "current_index_version",
+    "current_scalar_index_version",
+    "index_store_path_version",
 ];
-/// Further fields of the releases after Milvus 3.0, which only describe files.
-const DESCRIBING_NAMES: &str = "file_size memory_size total_bytes summary file_size_missing_mask \
-    memory_size_missing_mask index_name index_id build_id index_version num_rows serialized_size mem_size \
-    current_index_version current_scalar_index_version index_store_path_version";
 
 #[derive(Deserialize)]
 struct Manifest<S> {
@@ -144,7 +157,7 @@ pub(super) fn read_record<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error>
     // Prevents large allocations for corrupt lengths. This is a global setting; only the first call has an effect.
     max_allocation_bytes(MANIFEST_TEXT_BYTES_MAX);
     let record = if bytes.starts_with(CONTAINER) { read_container(bytes)?.1 } else { bare(bytes)? };
-    let is_known = |name: &str| KNOWN_NAMES.contains(&name) || DESCRIBING_NAMES.split(' ').any(|known| known == name);
+    let is_known = |name: &str| KNOWN_NAMES.contains(&name);
     refuse_unknown_names(&record, &is_known)?;
     from_value::<T>(&record).map_err(Error::of_document)
 }
