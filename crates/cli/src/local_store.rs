@@ -27,6 +27,11 @@ pub(crate) fn config(name: &str, data_dir: PathBuf, clients: SocketAddr, peer_ur
     }
 }
 
+/// Closes a member to other users and machines. A peer could read everything, so it has none.
+pub(crate) fn for_own_user(config: Config) -> Config {
+    Config { only_user: Some(rustix::process::geteuid().as_raw()), listen_peer_urls: Vec::new(), ..config }
+}
+
 /// Writes the store's log to a file, so that the terminal shows only what the user needs.
 pub(crate) fn log_to(file: &Path) -> std::io::Result<()> {
     log::init(&LogConfig { level: Level::Info, format: Format::Json, outputs: vec![Output::File(file.into())] })

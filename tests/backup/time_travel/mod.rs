@@ -4,6 +4,7 @@ mod birds;
 mod console;
 mod console_actions;
 mod history;
+mod isolation;
 mod opened;
 mod real_milvus;
 mod real_milvus_restore;

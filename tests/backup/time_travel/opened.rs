@@ -205,7 +205,7 @@ fn what_could_lose_data_is_refused() -> Result<()> {
     assert_says!(world.refusal("open --identity key --keep data")?, "folder_is_not_empty");
     assert_says!(world.refusal("open --identity key --keep archive/past")?, "places_overlap");
     let mut opened = world.open("--identity key --keep past")?;
-    world.refuses("open --identity key", "--listen-etcd")?;
+    world.refuses("open --identity key --listen-etcd 127.0.0.1:2379", "--listen-etcd")?;
     assert_says!(
         world.refusal("open --keep past --listen-etcd 127.0.0.1:0 --listen-s3 127.0.0.1:0")?,
         "folder_is_locked"

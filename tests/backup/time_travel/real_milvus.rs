@@ -94,10 +94,7 @@ fn follow_the_runbook(world: &World, before: i64, recorded: &Value) -> Result<()
     let history = page.inline("eyrie history")? + " --config eyrie.yaml";
     let open = Runbook::read_page("time-travel.md")?.block("## Start a Milvus on the past")?;
     let open = open.replace("10:42:06", &before.to_string()) + " --config eyrie.yaml";
-    has_all(
-        &output(&mut world.command(&history)?, 0)?.1,
-        &[&format!("open --config eyrie.yaml --at {before} --listen-etcd")],
-    )?;
+    has_all(&output(&mut world.command(&history)?, 0)?.1, &[&format!("open --config eyrie.yaml --at {before}")])?;
     let mut opened = world.start(&open)?;
     opened.event("opened")?;
     let past = Milvus::start_with(&world.path("temporary"), &world.place, &world.path("past/milvus.env"))?;

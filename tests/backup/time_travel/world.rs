@@ -95,9 +95,10 @@ impl World {
         Client::start(self.command(&format!("{line} -w json"))?).map(Running)
     }
 
-    /// Starts `open`, and waits until it serves.
+    /// Starts `open`, at the usual ports, and waits until it serves.
     pub(crate) fn open(&self, flags: &str) -> Result<Running> {
-        let mut running = self.start(&format!("open {flags}"))?;
+        let mut running =
+            self.start(&format!("open --listen-etcd 127.0.0.1:2379 --listen-s3 127.0.0.1:9000 {flags}"))?;
         running.event("opened")?;
         Ok(running)
     }

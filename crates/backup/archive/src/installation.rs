@@ -1,12 +1,15 @@
-//! What no setting says about an installation: the store's program and directory, and the owners of the files.
+//! What no setting says about an installation: the store's program and directory, the owners of the files, and whether
+//! Milvus asks for a login.
 
 use std::path::Path;
 
+use eyrie_milvus_client::search::connect_ready;
 use eyrie_object_storage::bucket::BucketUrl;
 use eyrie_object_storage::owner::Owner;
 use serde::{Deserialize, Serialize};
 
-use crate::config::{Config, QueueConfig};
+use crate::config::{Config, MilvusSection, QueueConfig};
+use crate::limits::LOGIN_PROBE_LIMIT;
 use crate::local_store::{LocalStore, find_store};
 
 /// What the backup has seen on its machine.
@@ -19,6 +22,9 @@ pub struct Installation {
     pub store_user: Option<Account>,
     /// The owner of Milvus's folders, unless that was root.
     pub milvus_user: Option<Account>,
+    /// Whether Milvus has rejected a client without a login; `None` if it has not answered.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub asks_for_login: Option<bool>,
 }
 
 /// A user of the backup's machine.
@@ -45,7 +51,7 @@ impl Installation {
                 folders.push(folder);
             }
         }
-        Self { store, store_user, milvus_user: folders.into_iter().find_map(Account::of) }
+        Self { store, store_user, milvus_user: folders.into_iter().find_map(Account::of), asks_for_login: None }
     }
 
     pub(crate) fn is_unknown(&self) -> bool {
@@ -62,6 +68,15 @@ impl Account {
     /// The user of this machine with the same name.
     pub fn find_by_name(&self) -> Option<Owner> {
         list_users().into_iter().find(|(name, _)| self.name.as_ref() == Some(name)).map(|(_, owner)| owner)
+    }
+}
+
+/// Asks the running Milvus, since a variable may override its files.
+pub(crate) async fn probe_login(config: &Config) -> Option<bool> {
+    let anonymous = MilvusSection { user: None, password: None, ..config.milvus.clone()? }.connection().ok()?;
+    match tokio::time::timeout(LOGIN_PROBE_LIMIT, connect_ready(&anonymous)).await.ok()? {
+        Ok(_) => Some(false),
+        Err(error) => (error.kind == eyrie_milvus_client::ErrorKind::Denied).then_some(true),
     }
 }
 

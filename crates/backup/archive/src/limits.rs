@@ -131,3 +131,6 @@ pub(crate) const LISTING_RETRIED_WITHIN: Duration = Duration::from_secs(1);
 
 /// A reader whose pin is further behind than this many records follows the checkpoints back to it.
 pub(crate) const PIN_BEHIND_MAX: u64 = 1024;
+
+/// A full snapshot waits this long for Milvus to say whether it asks for a login.
+pub(crate) const LOGIN_PROBE_LIMIT: std::time::Duration = std::time::Duration::from_secs(2);

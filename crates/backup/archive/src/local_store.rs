@@ -1,15 +1,14 @@
 //! Finds the store's process on this machine by its port, and its data directory by its open files. So it does not matter
 //! whether flags, variables or a file have configured the store.
 
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket};
+use eyrie_api::sockets::{Socket, list_sockets};
+use std::net::{SocketAddr, ToSocketAddrs, UdpSocket};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use eyrie_api::client::Address;
 use serde::{Deserialize, Serialize};
 
-/// The state of a listening socket in `/proc/net/tcp`.
-const LISTENING: &str = "0A";
 /// The file that each server keeps open, below its data directory.
 const DATABASES: [(&str, StoreKind); 2] = [("tables.redb", StoreKind::Eyrie), ("member/snap/db", StoreKind::Etcd)];
 
@@ -51,19 +50,14 @@ pub fn list_listeners(endpoints: &[String]) -> Vec<PathBuf> {
 fn select_listeners(endpoints: &[String], matches: fn(SocketAddr, SocketAddr) -> bool) -> Vec<PathBuf> {
     let addresses: Vec<SocketAddr> =
         endpoints.iter().filter_map(|endpoint| resolve_local(endpoint)).flatten().collect();
-    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|path| std::fs::read_to_string(path).unwrap_or_default());
+    let is_wanted =
+        |socket: &Socket| socket.remote.is_none() && addresses.iter().any(|address| matches(socket.local, *address));
+    list_sockets().into_iter().filter(is_wanted).map(|socket| format!("socket:[{}]", socket.inode).into()).collect()
+}
 
-    let mut sockets = Vec::new();
-    for line in tables.iter().flat_map(|table| table.lines()) {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        if let [_, listener, _, LISTENING, _, _, _, _, _, inode, ..] = fields[..]
-            && let Some(listener) = parse_listener(listener)
-            && addresses.iter().any(|address| matches(listener, *address))
-        {
-            sockets.push(PathBuf::from(format!("socket:[{inode}]")));
-        }
-    }
-    sockets
+/// Whether a client of one of these endpoints would reach a server that listens at this address. Blocks.
+pub fn is_reached_by(listener: SocketAddr, endpoints: &[String]) -> bool {
+    endpoints.iter().filter_map(|endpoint| resolve_local(endpoint)).flatten().any(|address| serves(listener, address))
 }
 
 /// Whether a connection to the endpoint reaches the listener. Another store may have the same port on another address.
@@ -73,21 +67,6 @@ fn serves(listener: SocketAddr, endpoint: SocketAddr) -> bool {
     let serves_all = listening.is_unspecified() && (listening.is_ipv6() || wanted.is_ipv4());
     let has_address = listening == wanted || serves_all || wanted.is_unspecified() && listening.is_loopback();
     has_address && listener.port() == endpoint.port()
-}
-
-/// The kernel prints an address in hexadecimal, as words of 32 bits in this machine's byte order.
-fn parse_listener(text: &str) -> Option<SocketAddr> {
-    let (words, port) = text.split_once(':')?;
-    let mut bytes = Vec::new();
-    for start in (0..words.len()).step_by(8) {
-        bytes.extend(u32::from_str_radix(words.get(start..start + 8)?, 16).ok()?.to_ne_bytes());
-    }
-
-    let address = match <[u8; 4]>::try_from(bytes) {
-        Ok(short) => IpAddr::from(short),
-        Err(long) => IpAddr::from(<[u8; 16]>::try_from(long).ok()?),
-    };
-    Some(SocketAddr::new(address, u16::from_str_radix(port, 16).ok()?))
 }
 
 /// The addresses of an endpoint on this machine. Only those can be bound.
@@ -136,7 +115,7 @@ mod tests {
 
     #[test]
     fn a_listener_on_all_addresses_serves_each() {
-        let listener = parse_listener("00000000000000000000000000000000:094B").unwrap();
+        let listener = "[::]:2379".parse().unwrap();
         assert!(serves(listener, "127.0.0.1:2379".parse().unwrap()));
         assert!(!serves(listener, "127.0.0.1:2380".parse().unwrap()));
     }

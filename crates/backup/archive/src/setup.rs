@@ -13,12 +13,15 @@ use eyrie_object_storage::crypto::{Compress, Recipients, open, seal};
 use serde::{Deserialize, Serialize};
 
 use super::Archive;
-use super::installation::Installation;
+use super::installation::{Installation, probe_login};
 use super::secrets::{AskSecret, apply_variables, list_secrets, strip_addresses};
 use crate::config::{Config, SourceSection};
 use crate::limits::{SETUP_LEN_MAX, SETUP_STORED_LEN_MAX};
 use crate::local_store::{LocalStore, StoreKind};
 use crate::{Error, ErrorKind, Result, content};
+
+/// The setting with which Milvus asks its clients for a login.
+pub const AUTHORIZATION: &str = "common.security.authorizationEnabled";
 
 /// The variables that stand for secrets which the configuration took from Milvus's own.
 const ACCESS_KEY: &str = "EYRIE_MILVUS_ACCESS_KEY";
@@ -72,10 +75,12 @@ impl Setup {
     /// It can't be compressed or encrypted.
     pub async fn seal(mut self, config: &Config, to: &Recipients) -> Result<StoredSetup> {
         let settings_sha256 = self.hash();
+        let asks_for_login = probe_login(config).await;
         let config = config.clone();
         let embedded_dir = self.embedded_dir();
         self.installation =
             tokio::task::spawn_blocking(move || Installation::observe(&config, embedded_dir.as_deref())).await?;
+        self.installation.asks_for_login = asks_for_login;
         let settings_sha256 = (!self.installation.is_unknown()).then_some(settings_sha256);
 
         let plain = futures::stream::iter([Ok::<_, Error>(self.to_json())]);
@@ -103,10 +108,18 @@ impl Setup {
         match self.installation.store.as_ref().map(|store| store.kind) {
             Some(StoreKind::Embedded) => true,
             Some(StoreKind::Eyrie) => false,
-            Some(StoreKind::Etcd) | None => {
-                matches!(self.milvus.get("etcd.use.embed"), Some("1" | "t" | "T" | "true" | "True" | "TRUE"))
-            }
+            Some(StoreKind::Etcd) | None => self.is_on("etcd.use.embed"),
         }
+    }
+
+    /// Whether Milvus asked its clients for a login. If it did not answer, a login in the backup's configuration says so.
+    pub fn asks_for_login(&self) -> bool {
+        let has_login = || self.config().is_ok_and(|config| config.milvus.is_some_and(|milvus| milvus.user.is_some()));
+        self.installation.asks_for_login.unwrap_or_else(|| self.is_on(AUTHORIZATION) || has_login())
+    }
+
+    fn is_on(&self, name: &str) -> bool {
+        matches!(self.milvus.get(name), Some("1" | "t" | "T" | "true" | "True" | "TRUE"))
     }
 
     fn embedded_dir(&self) -> Option<PathBuf> {
@@ -353,6 +366,20 @@ mod tests {
         let backup = text.replace("region", "format: 2, region");
         assert!(Config::parse(&backup).unwrap_err().to_string().contains("`format`"));
         assert_eq!(Setup { backup, ..Setup::default() }.config().unwrap(), Config::parse(text).unwrap());
+    }
+
+    #[test]
+    fn what_milvus_does_about_logins_counts_more_than_its_files_and_in_doubt_it_asks() {
+        let asks = |observed, setting, login: &str| {
+            let backup = format!("source: {{endpoints: [a]}}\narchive: /a\nmilvus: {{bucket: /b, address: m{login}}}");
+            let mut setup = Setup { backup, ..Setup::default() };
+            setup.installation.asks_for_login = observed;
+            setup.milvus.set(AUTHORIZATION, setting);
+            setup.asks_for_login()
+        };
+        let login = ", user: root, password: !env P";
+        assert!(asks(Some(true), "false", "") && asks(None, "false", login) && asks(None, "true", ""));
+        assert!(!asks(Some(false), "false", login) && !asks(None, "false", ""));
     }
 
     #[test]

@@ -76,8 +76,7 @@ impl Commands {
         let past = format!("past-{name}");
         let restored = format!("restored-{name}");
         let root = collection.map(|one| format!(" --milvus-root={}", shell_word(&one.root))).unwrap_or_default();
-        let open =
-            format!("{}{root} --keep {past} --listen-etcd 127.0.0.1:0 --listen-s3 127.0.0.1:0", at("backup open"));
+        let open = format!("{}{root} --keep {past}", at("backup open"));
         let mut steps = vec![("open", "Open this point in time beside the live system; this takes seconds", open)];
         if has_objects {
             let start =

@@ -57,7 +57,7 @@ pub(super) struct Drill {
     /// Start a Milvus on the point in time without copying its objects, then load, count and search every collection
     #[arg(long, value_name = "COMMAND", conflicts_with = "objects_to")]
     milvus: Option<String>,
-    /// User for the Milvus of --milvus, if authentication is enabled; the password is in the variable MILVUS_PASSWORD
+    /// User for the Milvus of --milvus, with the password in the variable MILVUS_PASSWORD [default: `milvus.user`]
     #[arg(long, value_name = "NAME", requires = "milvus")]
     milvus_user: Option<String>,
     /// Timeout of the custom check, of the start of Milvus and of each collection, in seconds
@@ -123,8 +123,10 @@ impl Drill {
         let program = std::env::current_exe()
             .map_err(|error| invalid(format!("cannot determine the path of this program: {error}")))?;
         let scratch = self.scratch.clone().unwrap_or_else(|| config.temp_dir());
-        let password = || SecretSource::Env("MILVUS_PASSWORD".into()).resolve();
-        let login = self.milvus_user.clone().map(|user| password().map(|password| (user, password))).transpose()?;
+        let named = self.milvus_user.clone().map(|user| (user, SecretSource::Env("MILVUS_PASSWORD".into())));
+        let configured = config.milvus.as_ref().and_then(|milvus| milvus.user.clone().zip(milvus.password.clone()));
+        let login = named.or(configured).filter(|_| self.milvus.is_some());
+        let login = login.map(|(user, password)| password.resolve().map(|password| (user, password))).transpose()?;
 
         // Milvus says nothing about an earlier point in time, or about a copy that no backup writes to.
         let point = self.moment.requested(self.moment.at());

@@ -263,6 +263,12 @@ pub(crate) const SECTIONS: &[Section] = &[
                  or cannot be read (not in etcd)",
             ),
             here(
+                "own-user-only",
+                Bool,
+                "false",
+                "accept only clients of this user and of root on this machine, and no peers (not in etcd)",
+            ),
+            here(
                 "adopt-data",
                 Bool,
                 "false",

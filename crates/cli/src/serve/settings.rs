@@ -2,6 +2,7 @@
 //!
 //! Checks and error messages are etcd's, except for features of etcd that are not supported.
 
+use crate::local_store::for_own_user;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
@@ -93,6 +94,7 @@ pub(crate) fn config(given: &FlagValues) -> Result<Config, Stop> {
         cors: list(given, "cors"),
         host_whitelist: list(given, "host-whitelist"),
         sites: defaults.sites,
+        only_user: None,
         auth: super::auth::settings(given)?,
         warning_apply_duration: time(given, "warning-apply-duration", defaults.warning_apply_duration),
         grpc_keepalive_interval: time(given, "grpc-keepalive-interval", defaults.grpc_keepalive_interval),
@@ -116,6 +118,7 @@ pub(crate) fn config(given: &FlagValues) -> Result<Config, Stop> {
         data_dir,
     };
     let config = Config { host_whitelist: tls::host_whitelist(&config), ..config };
+    let config = if switch(given, "own-user-only", false) { for_own_user(config) } else { config };
     tls::check(&config)?;
     if config.listen_client_urls.is_empty() {
         return Err(Stop::verify("--listen-client-urls is empty: clients could not connect"));

@@ -10,6 +10,7 @@ pub mod connection;
 pub mod draining_body;
 pub mod listener;
 pub mod sites;
+pub mod sockets;
 pub mod unary;
 
 /// Declares a module with the messages and stubs of one protobuf package.

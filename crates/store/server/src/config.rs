@@ -179,6 +179,8 @@ pub struct Config {
     pub host_whitelist: Vec<String>,
     /// The web sites whose pages may send requests.
     pub sites: eyrie_api::sites::Sites,
+    /// If set, clients must be processes of this user or of root, on this machine.
+    pub only_user: Option<u32>,
     /// Authentication.
     pub auth: AuthSettings,
     /// Requests that take longer are logged.
@@ -290,6 +292,7 @@ impl Default for Config {
             cors: vec!["*".into()],
             host_whitelist: vec!["*".into()],
             sites: eyrie_api::sites::Sites::Any,
+            only_user: None,
             auth: AuthSettings::default(),
             warning_apply_duration: Duration::from_millis(100),
             grpc_keepalive_interval: Duration::from_secs(2 * 60 * 60),

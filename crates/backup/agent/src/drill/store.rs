@@ -33,7 +33,7 @@ pub(super) struct Store {
 }
 
 impl Store {
-    /// Starts `program serve` on a data directory, on free loopback ports, and waits until it responds to a read.
+    /// Starts `program serve` on a data directory, on a free loopback port that only this user can use, and waits until it responds to a read.
     pub(super) async fn open(program: &Path, data: &Path, scratch: &Scratch) -> Result<Self, AgentError> {
         let failed =
             |error: std::io::Error| AgentError::other(error).context(format!("cannot start {}", program.display()));
@@ -58,17 +58,17 @@ impl Store {
     }
 
     fn start(program: &Path, data: &Path, scratch: &Scratch) -> std::io::Result<(Group, SocketAddr)> {
-        let addresses = free_ports()?.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
-        let [client, peer] = addresses.map(|address| format!("http://{address}"));
+        let [address] = free_ports()?.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
+        let client = format!("http://{address}");
         let mut command = command_for(program);
         command
-            .arg("serve")
+            .args(["serve", "--own-user-only"])
             .args(["--name", MEMBER_NAME, "--quota-backend-bytes", &RESTORED_QUOTA.to_string(), "--data-dir"])
             .arg(data)
             .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-            .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", ClusterTarget::PEER_URL])
+            .args(["--initial-advertise-peer-urls", ClusterTarget::PEER_URL])
             .args(["--initial-cluster", &format!("{MEMBER_NAME}={}", ClusterTarget::PEER_URL)]);
-        Ok((Group::spawn("store", &mut command, scratch)?, addresses[0]))
+        Ok((Group::spawn("store", &mut command, scratch)?, address))
     }
 }
 

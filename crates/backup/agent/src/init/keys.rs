@@ -1,5 +1,7 @@
 //! Chooses the archive's keys. `init` never changes the recipients of an archive, and never drops a private key.
 
+use std::fs::File;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use eyrie_basics::UnixMillis;
@@ -71,6 +73,12 @@ impl KeyChoice {
     }
 
     fn generate(&self) -> Result<Keys> {
+        hide_from_git(self.file()).map_err(|cause| {
+            invalid(
+                format!("cannot write beside {}: {cause}", self.file().display()),
+                "pass another file in --identity",
+            )
+        })?;
         keygen(self.file(), &UnixMillis::now().to_readable())
             .map_err(|error| invalid(error.cause, "pass another file in --identity"))?;
         read_file(self.file())
@@ -97,6 +105,14 @@ impl KeyChoice {
             ),
         }
     }
+}
+
+/// The folder of a Compose file is often in a repository, or will be.
+fn hide_from_git(key: &Path) -> std::io::Result<()> {
+    let name = key.file_name().unwrap_or_default().to_string_lossy();
+    let pattern: String = name.chars().map(|letter| if "\\*[ \n".contains(letter) { '?' } else { letter }).collect();
+    let mut file = File::options().append(true).create(true).open(key.with_file_name(".gitignore"))?;
+    writeln!(file, "\n# The private key of the backup.\n/{pattern}")
 }
 
 /// The recipients in the text of an `eyrie.yaml`.
@@ -154,6 +170,17 @@ mod tests {
 
     fn choose(choice: &KeyChoice, installed: &AgentFiles, of_archive: &[String]) -> Result<Keys> {
         choice.choose(choice.read()?, installed, of_archive).map(|(keys, _)| keys)
+    }
+
+    #[test]
+    fn a_new_key_is_added_to_what_git_ignores() {
+        let folder = tempfile::tempdir().unwrap();
+        let ignored = folder.path().join(".gitignore");
+        std::fs::write(&ignored, "volumes/").unwrap();
+        choose(&name_file(folder.path(), "my [1].key"), &AgentFiles::default(), &[]).unwrap();
+
+        let text = std::fs::read_to_string(ignored).unwrap();
+        assert!(text.starts_with("volumes/\n") && text.ends_with("\n/my??1].key\n"), "{text}");
     }
 
     #[test]

@@ -59,6 +59,9 @@ pub struct OpenedState {
     /// Whether objects are known or suspected to be missing or wrong.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_objects: bool,
+    /// Whether the source's Milvus asked its clients for a login.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub asks_for_login: bool,
     /// The Milvus instances.
     pub milvus: Vec<OpenedMilvus>,
     /// The secret access key, unless the user gives one.

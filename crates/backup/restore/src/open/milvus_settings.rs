@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use eyrie_archive::Result;
+use eyrie_archive::setup::AUTHORIZATION;
 use eyrie_text::shell_word;
 use serde_json::{Value, json};
 
@@ -82,6 +83,9 @@ impl Opened {
         }
         if let Some(certificate) = &at.certificate {
             settings.set("minio.ssl.tlsCACert", certificate.display().to_string());
+        }
+        if self.state.asks_for_login {
+            settings.set(AUTHORIZATION, true);
         }
         if self.state.promoted_to.is_none() {
             // both would read and rewrite data that nobody asked for

@@ -76,6 +76,7 @@ pub struct PreparedOpen {
     /// The restore of the metadata.
     pub restore: PreparedRestore,
     changes: Changes,
+    asks_for_login: bool,
     /// Receives the few objects whose content a restore changes.
     rewritten: Bucket,
 }
@@ -133,7 +134,10 @@ impl OpenRequest {
             invocation: Invocation { checks_objects_later: self.checks_later, ..self.invocation },
         };
         let restore = whole::prepare(archive, request, whole::Clearance::PrivateTargets, reporter).await?;
-        Ok(PreparedOpen { restore, changes, rewritten })
+        let setup = archive.read_setup(&catalog, timeline, UnixMillis(i64::MAX)).await;
+        // settings that cannot be read may have required a login
+        let asks_for_login = setup.map_or(true, |setup| setup.is_some_and(|setup| setup.asks_for_login()));
+        Ok(PreparedOpen { restore, changes, asks_for_login, rewritten })
     }
 }
 
@@ -185,6 +189,7 @@ impl PreparedOpen {
             unchecked,
             root_path: report.objects.as_ref().map(|objects| objects.prefix.trim_end_matches('/').to_owned()),
             lacks_objects: report.lacks_objects,
+            asks_for_login: self.asks_for_login,
             milvus: report.milvus.iter().map(|milvus| OpenedMilvus::of(milvus, &self.changes, rebuilt)).collect(),
             secret_key: ids::random_hex(16),
             promoted_to: None,

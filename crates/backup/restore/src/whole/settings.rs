@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use eyrie_archive::config::Config;
 use eyrie_archive::secrets::with_endpoint;
-use eyrie_archive::setup::{Setup, replace_lost_secrets, without_secrets, write_config};
+use eyrie_archive::setup::{AUTHORIZATION, Setup, replace_lost_secrets, without_secrets, write_config};
 use eyrie_archive::{Error, Result};
 use eyrie_catalog::Sha256;
 use eyrie_disk::atomic;
@@ -47,7 +47,7 @@ const ESSENTIAL: [&str; 21] = [
     WOODPECKER_STORAGE,
     "woodpecker.client.quorum.quorumBufferPools",
     "woodpecker.storage.rootPath",
-    "common.security.authorizationEnabled",
+    AUTHORIZATION,
 ];
 
 /// The values of `mq.type` that are also the beginning of a queue's own settings.
@@ -125,6 +125,9 @@ impl RestoredSettings {
         let setup = setup.unwrap_or_default();
         let mut settings = setup.milvus.clone();
         let is_complete = !settings.values.is_empty();
+        if setup.asks_for_login() {
+            settings.set(AUTHORIZATION, "true");
+        }
         places.adapt_milvus(&mut settings, milvus);
         let archived_server = config.as_ref().and_then(|config| config.milvus.as_ref()?.bucket.endpoint.clone());
         places.adapt_server(&mut settings, archived_server.as_deref());

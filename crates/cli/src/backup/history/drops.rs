@@ -96,8 +96,7 @@ impl Drops {
         }
 
         eprintln!(
-            "\nTo inspect the data before the last {change}, in a second Milvus:\n  {} --at {before}{} \
-             --listen-etcd 127.0.0.1:0 --listen-s3 127.0.0.1:0",
+            "\nTo inspect the data before the last {change}, in a second Milvus:\n  {} --at {before}{}",
             command!("open").on(&self.flags),
             self.write_timeline(last)
         );

@@ -254,7 +254,7 @@ impl History {
         {
             eprintln!(
                 "\nTo inspect the data before the largest series of deletes in `{}`, in a second Milvus:\n  {} --at {} \
-                 --timeline {timeline} --listen-etcd 127.0.0.1:0 --listen-s3 127.0.0.1:0",
+                 --timeline {timeline}",
                 eyrie_text::printable(collection),
                 command!("open").on(&self.settings.flags(&self.identity)),
                 localize_times(&before_ms.to_string()),

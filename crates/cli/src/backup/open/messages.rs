@@ -23,7 +23,9 @@ pub(super) fn opened(flags: &Open, opened: &Opened, at: &Addresses, access: &Acc
     let revision = state.revision;
     let timeline = state.timeline;
     let time = state.at_ms.to_readable();
-    let mut text = format!("Revision {revision} of timeline {timeline} ({time}) is open.\n\n  etcd      {etcd}\n");
+    let users = if flags.allow_other_users { "" } else { ", only for your user and root (see --allow-other-users)" };
+    let mut text =
+        format!("Revision {revision} of timeline {timeline} ({time}) is open.\n\n  etcd      {etcd}{users}\n");
     if let Some(root_path) = &state.root_path {
         text += &format!("  S3        {s3}, bucket {}, root path `{root_path}`\n", access.bucket);
         let shown_key = secret_key.unwrap_or("as you provided it");

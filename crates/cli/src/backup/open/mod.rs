@@ -3,6 +3,7 @@
 mod messages;
 mod session;
 
+use clap::builder::ArgPredicate;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -26,7 +27,6 @@ const SECRET_KEY: &str = "EYRIE_SECRET_KEY";
 #[command(after_help = "\
 Common tasks (docs/time-travel.md):
   Inspect an earlier state:   eyrie backup open --at 10:42:06
-  Beside a running etcd:      … --listen-etcd 127.0.0.1:12379 --listen-s3 127.0.0.1:19000
   Continue it later:          … --keep DIR
   Make it the new system:     … --keep DIR --promote s3://new-bucket
 
@@ -45,12 +45,17 @@ pub(super) struct Open {
     /// Storage settings for --promote (YAML) [default: the settings in the section milvus]
     #[arg(long, value_name = "FILE", requires = "keep")]
     promote_config: Option<PathBuf>,
-    /// Address of the etcd endpoint; port 0 chooses a free one
-    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:2379")]
+    /// Address of the etcd endpoint [default: a free port on 127.0.0.1; with --promote, port 2379]
+    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:0", hide_default_value = true)]
+    #[arg(default_value_if("promote", ArgPredicate::IsPresent, "127.0.0.1:2379"))]
     listen_etcd: SocketAddr,
-    /// Address of the S3 endpoint; port 0 chooses a free one
-    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:9000")]
+    /// Address of the S3 endpoint [default: a free port on 127.0.0.1; with --promote, port 9000]
+    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:0", hide_default_value = true)]
+    #[arg(default_value_if("promote", ArgPredicate::IsPresent, "127.0.0.1:9000"))]
     listen_s3: SocketAddr,
+    /// Let other users and machines connect to the etcd endpoint, which has no TLS, and may need no password
+    #[arg(long)]
+    allow_other_users: bool,
     /// Name of the served bucket [default: that of Milvus's bucket, or a-bucket]
     #[arg(long, value_name = "NAME", value_parser = bucket_name)]
     bucket_name: Option<String>,

@@ -1,5 +1,6 @@
 //! Runs the store, the S3 endpoint and the promotion until Ctrl-C.
 
+use eyrie_archive::local_store::is_reached_by;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::time::Duration;
 
@@ -33,7 +34,7 @@ pub(super) async fn run(flags: &Open) -> Result<()> {
     // the lease is written while the store starts
     let archive = archive.sharing_catalog().for_view();
     let secret_key = flags.secret_key()?;
-    let (reserved, etcd, listener) = listen(flags).await?;
+    let (reserved, etcd, listener) = listen(flags, &config).await?;
     let (opened, promotion) = tokio::select! {
         opened = flags.open(&config, &archive) => opened?,
         () = &mut stop => return Ok(()),
@@ -48,7 +49,6 @@ pub(super) async fn run(flags: &Open) -> Result<()> {
         Err(error) => reporter.warn(error.explain(flags.settings.typed())),
         Ok(()) => {}
     }
-    warn_about_address(etcd, &config, &reporter);
     let access = flags.access(&config, secret_key.unwrap_or_else(|| opened.state().secret_key.clone()));
     let certificate = flags.cert_file.as_ref().and_then(|path| std::path::absolute(path).ok());
     let at = Addresses { etcd: reachable(etcd), s3: reachable(listener.address()), certificate };
@@ -59,7 +59,7 @@ pub(super) async fn run(flags: &Open) -> Result<()> {
         opened.write_settings(&settings)?;
     }
     drop(reserved);
-    let server = start_store(&opened, etcd, Sites::of(etcd.ip(), flags.allow_other_sites))?;
+    let server = start_store(flags, &opened, etcd)?;
     let serving = async {
         server.ready().await;
         notify::ready();
@@ -124,7 +124,8 @@ fn hold_point(
 }
 
 /// Takes both addresses before anything is written. The store's is only reserved.
-async fn listen(flags: &Open) -> Result<(TcpListener, SocketAddr, Listener)> {
+async fn listen(flags: &Open, config: &Config) -> Result<(TcpListener, SocketAddr, Listener)> {
+    check_addresses(flags, config)?;
     let bound = TcpListener::bind(flags.listen_etcd).and_then(|socket| Ok((socket.local_addr()?, socket)));
     let (etcd, reserved) = bound.map_err(|cause| {
         invalid(format!("cannot listen on {}: {cause}", flags.listen_etcd))
@@ -138,22 +139,31 @@ async fn listen(flags: &Open) -> Result<(TcpListener, SocketAddr, Listener)> {
     Ok((reserved, etcd, listener.allow_other_sites(flags.allow_other_sites)))
 }
 
-fn warn_about_address(etcd: SocketAddr, config: &Config, reporter: &Reporter) {
-    if !etcd.ip().is_loopback() {
-        reporter.warn(format!("the store on {etcd} has no TLS, and requires authentication only if the source did"));
+/// The source's Milvus must never reach the past: it would delete its newer objects as garbage.
+fn check_addresses(flags: &Open, config: &Config) -> Result<()> {
+    let storage = Vec::from_iter(config.milvus.as_ref().and_then(|milvus| milvus.bucket.endpoint.clone()));
+    let sources = [
+        ("--listen-etcd", flags.listen_etcd, "etcd", &config.source.endpoints),
+        ("--listen-s3", flags.listen_s3, "object storage", &storage),
+    ];
+    for (flag, address, name, endpoints) in sources {
+        if flags.promote.is_none() && is_reached_by(address, endpoints) {
+            let cause = format!("{address} is the address of Milvus's {name}, so the live Milvus would use the past");
+            return Err(invalid(cause).advise(format!("leave out {flag} to get a free port")));
+        }
     }
-    let names = [reachable(etcd).to_string(), format!("localhost:{}", etcd.port())];
-    if config.source.endpoints.iter().any(|endpoint| names.iter().any(|name| endpoint.ends_with(name))) {
-        reporter.warn(format!(
-            "{etcd} is the address of the source. Keep the source's Milvus and its backup stopped, or they will use \
-             this store. To use another address, pass --listen-etcd"
-        ));
+    if !flags.listen_etcd.ip().is_loopback() && !flags.allow_other_users {
+        let cause = format!("the etcd endpoint has no TLS, and other machines can reach {}", flags.listen_etcd);
+        return Err(invalid(cause).advise("leave out --listen-etcd, or add --allow-other-users"));
     }
+    Ok(())
 }
 
-fn start_store(opened: &Opened, address: SocketAddr, sites: Sites) -> Result<Server> {
+fn start_store(flags: &Open, opened: &Opened, address: SocketAddr) -> Result<Server> {
     local_store::log_to(&opened.path().join("store.log")).map_err(store_failed)?;
+    let sites = Sites::of(address.ip(), flags.allow_other_sites);
     let config = local_store::config(MEMBER_NAME, opened.store(), address, ClusterTarget::PEER_URL.into(), sites);
+    let config = if flags.allow_other_users { config } else { local_store::for_own_user(config) };
     let config = eyrie_server::Config { quota_backend_bytes: RESTORED_QUOTA, ..crate::run::for_this_process(&config) };
     tokio::task::block_in_place(|| Server::start(&config)).map_err(store_failed)
 }

@@ -10,6 +10,7 @@ mod pending;
 mod restrictions;
 mod write_coalescing;
 
+use eyrie_api::sockets::find_client_user;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
@@ -91,8 +92,13 @@ impl ClientWorkers {
             senders.push(sender);
             receivers.push(receiver);
         }
-        let acceptor =
-            Acceptor { workers: senders, next: AtomicUsize::new(0), limits: limits.clone(), shared: shared.clone() };
+        let acceptor = Acceptor {
+            workers: senders,
+            next: AtomicUsize::new(0),
+            only_user: config.only_user,
+            limits: limits.clone(),
+            shared: shared.clone(),
+        };
         threads.push(client_thread("accept".into(), accept_all(acceptor, listeners))?);
         for (number, receiver) in receivers.into_iter().enumerate() {
             let shared = shared.clone();
@@ -185,12 +191,19 @@ async fn serve_connections(
 struct Acceptor {
     workers: Vec<mpsc::Sender<Accepted>>,
     next: AtomicUsize,
+    only_user: Option<u32>,
     limits: Arc<ConnectionLimits>,
     shared: Arc<MemberState>,
 }
 
 impl Acceptor {
     async fn assign(&self, connection: Connection, endpoint: &Arc<Endpoint>) {
+        if self.only_user.is_some_and(|user| !is_from(&connection, user)) {
+            if self.limits.rejections.allow() {
+                log_warn!("a connection of another user or machine is rejected");
+            }
+            return;
+        }
         // At the limit, new connections are closed at once instead of waiting.
         if self.limits.open.load(Ordering::Relaxed) >= self.limits.open_max {
             if self.limits.rejections.allow() {
@@ -230,6 +243,19 @@ impl Acceptor {
             }
         }
     }
+}
+
+/// Whether the client is a process of this user or of root.
+fn is_from(connection: &Connection, user: u32) -> bool {
+    let client = match connection {
+        Connection::Tcp(stream) => {
+            let ends = stream.peer_addr().ok().zip(stream.local_addr().ok());
+            ends.and_then(|(client, server)| find_client_user(client, server))
+        }
+        // the permissions of the socket's file decide
+        Connection::Unix(_) => return true,
+    };
+    client.is_some_and(|client| client == user || client == 0)
 }
 
 /// Accepts connections on all listeners until the member drains.
