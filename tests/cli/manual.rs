@@ -98,6 +98,8 @@ fn heavy_store_and_backup_of_the_earlier_release_are_upgraded() -> Result<()> {
 
     machine.run("etcdctl put after upgrade")?;
     machine.start_backup()?;
+    machine.wait_for_backup()?;
+    machine.run(&format!("eyrie backup acknowledge --risk {}", eyrie_tests::backup::ALL_RISKS))?;
     machine.run(&page.block("Check the result")?)?;
     machine.run(&page.block("## Archive formats")?)?;
     machine.run("etcdctl put after migration")?;

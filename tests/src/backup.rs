@@ -154,6 +154,11 @@ pub fn has_finding(verdict: &Value, code: &str) -> bool {
     verdict["findings"].as_array().is_some_and(|findings| findings.iter().any(|finding| finding["code"] == code))
 }
 
+/// Whether the agent's `/status` has no alarm, except about an untested restore and standing risks.
+pub fn has_only_risks(status: &Value) -> bool {
+    status["alarms"].as_array().is_some_and(|alarms| alarms.iter().all(|alarm| alarm["question"] == "risks"))
+}
+
 /// The value of a series of a page of the agent's metrics: of the first one that has these labels, whatever others it has.
 pub fn value(page: &str, series: &str) -> Option<f64> {
     let (name, wanted) = name_and_labels(series);

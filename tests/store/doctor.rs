@@ -1,5 +1,6 @@
 //! `eyrie doctor` finds what is wrong with a real cluster, upstream's or ours, and what it says to type cures it.
 
+use eyrie_tests::certificates::{Authority, Says};
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
@@ -47,6 +48,19 @@ fn members_of_upstream_that_are_away_are_reported() -> Verdict {
 #[test]
 fn a_wrong_command_line_is_no_diagnosis() -> Verdict {
     Ok(wrong_command_lines()?)
+}
+
+#[test]
+fn a_peer_certificate_that_has_expired_is_critical() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let expired = Says { valid: Some(("20200101000000Z", "20210101000000Z")), ..Says::named("member") };
+    let pair = Authority::new(&dir.path().join("authority"))?.issue("old", expired)?;
+    let setup = Cluster::over_tls(Cluster::setups(&Program::under_test()?, dir.path(), 1, &[])?).remove(0);
+    let store = setup.flags(&["--peer-cert-file", pair.cert(), "--peer-key-file", pair.key()]).start()?;
+
+    let text = String::from_utf8(doctor(&["--endpoints", &store.endpoint()])?.stdout)?;
+    ensure!(text.contains("CRITICAL") && text.contains("expired") && text.contains("https://"), "{text}");
+    Ok(())
 }
 
 #[test]

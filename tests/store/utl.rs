@@ -282,6 +282,9 @@ static PANIC: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"(?ms)^(panic: [^\n
 /// The same, where the system stopped it.
 static FAULT: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"(?s)unexpected fault address.*\z").expect("a valid rule"));
+/// A second goroutine may crash before the one that has logged its panic.
+static LOGGED_PANIC: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(r"(?m)^log panic: (.*)\npanic: runtime error.*").expect("a valid rule"));
 /// Where zap's stack trace begins: a function, then its place in a line that begins with a tab.
 static TRACE: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"(?m)^\S+\n\t/\S+:\d+\n").expect("a valid rule"));
 /// How many pages a store takes depends on how its writes fell into commits.
@@ -293,5 +296,6 @@ fn normal(text: &str) -> String {
     let text = TRACE.replace_all(&text, "");
     let text = BOLT_LOG.replace_all(&text, "");
     let text = LOG.replace_all(&text, "log $1: $2");
+    let text = LOGGED_PANIC.replace_all(&text, "log panic: $1\npanic: $1");
     PAGES.replace_all(&text, "N pages of").into_owned()
 }

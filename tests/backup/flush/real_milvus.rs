@@ -62,7 +62,7 @@ fn max_unflushed_of_30_seconds_loses_at_most_45_and_the_rpo_covers_the_loss() ->
         std::thread::sleep(Duration::from_secs(1));
         samples.push(deployment.sample()?);
     }
-    ensure!(deployment.status()?["alarms"] == Value::Array(Vec::new()), "{}", deployment.status()?);
+    ensure!(eyrie_tests::backup::has_only_risks(&deployment.status()?), "{}", deployment.status()?);
     let last = deployment.sample()?;
     drop(writer);
     deployment.erase()?;

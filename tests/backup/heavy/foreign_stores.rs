@@ -131,7 +131,7 @@ fn live_on(product: Product) -> Result<()> {
     let second = milvus.backup("tail")?;
     ensure!(second.code != 0 && second.text.contains("--take-over"), "{second:?}");
     tail.stop()?;
-    for line in ["check", "verify --read-data", "copy", "verify --read-data --replica far", "drill --identity key"] {
+    for line in ["verify --read-data", "copy", "check", "verify --read-data --replica far", "drill --identity key"] {
         milvus.backup_ok(line)?;
     }
     open(&milvus, "")?;

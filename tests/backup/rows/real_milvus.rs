@@ -257,7 +257,7 @@ impl Deployment {
         }
         let status: Value =
             serde_json::from_str(&self.machine.place.get("http://127.0.0.1:9180/status").unwrap_or_default())?;
-        ensure!(status["alarms"] == Value::Array(Vec::new()), "{status}");
+        ensure!(eyrie_tests::backup::has_only_risks(&status), "{status}");
 
         let at_ms = now_ms()?;
         self.machine.backup = None;

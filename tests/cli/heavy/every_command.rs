@@ -98,8 +98,8 @@ text     version
 text     backup keygen {dir}/key
 json     backup take --config {dir}/eyrie.yaml
 json     backup check --config {dir}/eyrie.yaml --max-age 1h
-json     backup status --config {dir}/eyrie.yaml --max-age 1h
-json     status --config {dir}/eyrie.yaml --max-age 1h
+finds    backup status --config {dir}/eyrie.yaml --max-age 1h
+finds    status --config {dir}/eyrie.yaml --max-age 1h
 goes-on  backup tail --config {dir}/eyrie.yaml --take-over
 json     backup acknowledge --config {dir}/eyrie.yaml
 json     backup list --config {dir}/eyrie.yaml

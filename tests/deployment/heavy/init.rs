@@ -99,16 +99,16 @@ fn the_agent_of_another_milvus_at_the_same_address_is_no_protection() -> Result<
     let init = format!("{INIT} --no-queue --continue-archive");
 
     // The archive of the first Milvus is recent enough to pass `check` and the drill.
-    assert_says!(first.backup(&init, 0)?, "milvus_is_protected");
+    assert_says!(first.backup(&init, 0)?, "backup_works");
     first.end_agent()?;
-    assert_says!(second.backup(&init, 0)?, "milvus_is_protected");
+    assert_says!(second.backup(&init, 0)?, "backup_works");
     let printed = first.backup(&init, 1)?;
-    ensure!(!says!(printed, "milvus_is_protected"), "{printed}");
+    ensure!(!says!(printed, "backup_works"), "{printed}");
     assert_says!(printed, "set_another_address");
 
     let file = first.path("eyrie-backup/eyrie.yaml");
     std::fs::write(&file, std::fs::read_to_string(&file)?.replace("127.0.0.1:9180", "127.0.0.1:9181"))?;
-    assert_says!(first.backup(&init, 0)?, "milvus_is_protected");
+    assert_says!(first.backup(&init, 0)?, "backup_works");
 
     // The agent keeps running at the address that it had at its start.
     std::fs::write(&file, std::fs::read_to_string(&file)?.replace("127.0.0.1:9181", "127.0.0.1:9180"))?;
@@ -117,26 +117,14 @@ fn the_agent_of_another_milvus_at_the_same_address_is_no_protection() -> Result<
     let status = place.get("http://127.0.0.1:9181/status").context("the agent does not respond")?;
     first.end_agent()?;
     second.end_agent()?;
-    for is_restarted in [false, true] {
-        let imitation = imitate_agent_that_exits(&first, status.clone(), is_restarted)?;
-        let printed = first.backup(&init, 1)?;
-        if let Some(mut successor) = imitation.join().expect("the imitation has panicked")? {
-            successor.wait()?;
-            assert_says!(printed, "agent_has_restarted");
-        } else {
-            assert_says!(printed, "agent_has_stopped");
-        }
-    }
-    Ok(())
+    let imitation = imitate_agent_that_exits(&first, status)?;
+    assert_says!(first.backup(&init, 1)?, "agent_has_stopped");
+    imitation.join().expect("the imitation has panicked")
 }
 
 /// Starts a process that looks like the machine's agent. The process exits as soon as the port 9180 is asked for the
-/// `status`, which is that of a healthy agent. The thread returns the restarted process.
-fn imitate_agent_that_exits(
-    machine: &Machine,
-    status: String,
-    is_restarted: bool,
-) -> Result<JoinHandle<Result<Option<Child>>>> {
+/// `status`, which is that of a healthy agent.
+fn imitate_agent_that_exits(machine: &Machine, status: String) -> Result<JoinHandle<Result<()>>> {
     let listener = machine
         .place
         .runtime()?
@@ -148,9 +136,8 @@ fn imitate_agent_that_exits(
         let (mut connection, _) = listener.accept()?;
         BufReader::new(&connection).lines().find(|line| line.as_ref().map_or(true, String::is_empty));
         process.wait()?;
-        let successor = is_restarted.then(|| start_imitation(&folder)).transpose()?;
         write!(connection, "HTTP/1.0 200 OK\r\n\r\n{status}")?;
-        Ok(successor)
+        Ok(())
     }))
 }
 

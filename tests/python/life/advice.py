@@ -12,13 +12,15 @@ from .host import log, retry, run, run_json, try_run
 REFUSALS_MAX = 4
 # These findings of `doctor` are true of a busy test machine.
 MACHINE_FINDINGS = {"slow-sync", "slow-commit", "slow-answer", "small-machine", "one-disk"}
+# The test's setup has standing risks, and runs no drill.
+SETUP_FINDINGS = re.compile("no restore was tested|acknowledge --risk")
 DELETE_TOPICS = r"Next: to replace (?:the queue|it), stop Milvus, delete only (?:the topics )?(.*?) \("
 
 
 class Operator:
     def __init__(self, deployment: Deployment) -> None:
         self.deployment = deployment
-        # Nobody acknowledges a clean-up, so `check` goes on reporting it.
+        # Nobody acknowledges a clean-up, so `check` and `doctor` go on reporting it.
         self.knows_of_clean_up = False
 
     def expect_no_findings(self) -> None:
@@ -34,6 +36,9 @@ class Operator:
 
     def list_findings(self) -> list[dict[str, str]]:
         findings = run_json("eyrie doctor --config eyrie.yaml --output json")["findings"]
+        findings = [one for one in findings if not SETUP_FINDINGS.search(f"{one['what']} {one['then']}")]
+        if self.knows_of_clean_up:
+            findings = [one for one in findings if "If the loss was intended" not in one["then"]]
         return [one for one in findings if one["severity"] != "note" and one["kind"] not in MACHINE_FINDINGS]
 
     def check_backup(self) -> Any:
@@ -60,7 +65,8 @@ class Operator:
             command += " --yes"
         is_done, output = try_run(command)
         log(f"$ {command}\n{output}")
-        return is_done, output
+        # Such a restore admits a loss, and the comparison of the rows judges it.
+        return is_done or "Restored IN PART: Milvus" in output, output
 
     def follow(self, command: str) -> str:
         """Runs a command, and then the first one that each refusal names. Returns the outputs.

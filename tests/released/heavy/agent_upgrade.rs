@@ -18,15 +18,17 @@ const LIMIT: Duration = Duration::from_secs(120);
 const WRITERS: [&str; 3] = ["hold kept", "verify --read-data --record", "copy"];
 
 #[test]
-fn the_archive_of_the_earlier_agent_is_continued() -> Result<()> {
-    let (milvus, earlier) = start_earlier_agent(3)?;
-    WRITERS.iter().try_for_each(|line| milvus.backup_ok(line).map(drop))?;
-    replace_agent(&milvus, earlier, 3)
+fn an_archive_of_format_2_is_migrated_only_after_its_earlier_agent_has_stopped() -> Result<()> {
+    upgrade(2)
 }
 
 #[test]
-fn an_archive_is_migrated_only_after_its_earlier_agent_has_stopped() -> Result<()> {
-    let (milvus, earlier) = start_earlier_agent(2)?;
+fn an_archive_of_format_3_is_migrated_only_after_its_earlier_agent_has_stopped() -> Result<()> {
+    upgrade(3)
+}
+
+fn upgrade(format: u32) -> Result<()> {
+    let (milvus, earlier) = start_earlier_agent(format)?;
     for line in WRITERS.into_iter().chain(["migrate"]) {
         let refusal = milvus.backup(line)?;
         ensure!(refusal.text.contains("upgrade or stop the running backup"), "{line}: {refusal:?}");
@@ -34,7 +36,7 @@ fn an_archive_is_migrated_only_after_its_earlier_agent_has_stopped() -> Result<(
         ensure!((refusal.code == 0) == line.starts_with("verify"), "{line}: {refusal:?}");
     }
     ensure!(milvus.backup("tail")?.code != 0);
-    replace_agent(&milvus, earlier, 2)
+    replace_agent(&milvus, earlier, format)
 }
 
 /// Returns when that agent has the first segment in its archive and its replica.
@@ -62,7 +64,7 @@ fn replace_agent(milvus: &SmallMilvus, mut earlier: Process, format: u32) -> Res
 
     milvus.flush(3)?;
     let _agent = Agent::start(milvus)?;
-    wait_for_backup(milvus, 3)?;
+    wait_for_backup(milvus, 4)?;
     ensure!(list(milvus, "")["timelines"].as_array().is_some_and(|timelines| timelines.len() == 1));
     milvus.backup_ok("verify --read-data")?;
     restore(milvus, "--identity key --at latest", &[1, 2, 3])?;
