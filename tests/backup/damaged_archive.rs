@@ -13,7 +13,7 @@ use eyrie_tests::records::replace_object;
 use eyrie_tests::small_milvus::{FLUSHED, SmallMilvus, log_name};
 
 use crate::backup::holds::{SHORT_RETENTION, snapshot_with};
-use crate::backup::replicas::{keygen, restore};
+use crate::backup::replicas::{keygen, restore, restore_by};
 
 /// Objects of one segment, in one pack: more than a record names.
 const OBJECTS: u64 = 450;
@@ -106,7 +106,7 @@ fn a_damaged_first_record_is_repaired() -> Result<()> {
     milvus.backup_ok("take")?;
     milvus.backup_ok("copy --to ./replica")?;
     fs::write(milvus.path("archive/catalog/000000000001.json"), "other bytes")?;
-    restore(&milvus, "--identity key", &[1])?;
+    restore_by(SmallMilvus::restore_in_part, &milvus, "--identity key", &[1])?;
     let found = milvus.backup("verify")?;
     ensure!(found.code == 1 && found.text.contains("--repair"), "{found:?}");
 
@@ -138,7 +138,7 @@ fn a_copy_does_not_drop_revisions_that_only_the_damaged_replica_has() -> Result<
     let refused = milvus.backup("copy --to ./replica --accept-damage")?;
     ensure!(refused.code != 0, "{refused:?}");
     assert_says!(refused.text, "origin_lacks_it");
-    restore(&milvus, &format!("--archive ./replica --at {revision}"), &[1, 2, 3])
+    restore_by(SmallMilvus::restore_in_part, &milvus, &format!("--archive ./replica --at {revision}"), &[1, 2, 3])
 }
 
 #[test]

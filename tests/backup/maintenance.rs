@@ -152,7 +152,8 @@ fn a_tail_applies_no_retention_while_a_record_is_lost() -> Result<()> {
     // only the tail still knows the newer snapshot
     fs::remove_file(newest_record(&milvus, "full_taken")?)?;
     let expire = milvus.backup("expire")?;
-    restore(&milvus, first, 1)?;
+    milvus.restore_in_part(&format!("restore --at {first} --data-dir early --to-bucket ./early-bucket"))?;
+    ensure!(milvus.path("early-bucket").join(log_name(1, 1000)).exists());
     assert!(expire.code != 0, "{expire:?}");
     assert_says!(expire.text, "nothing_deleted");
     Ok(())

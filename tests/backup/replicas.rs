@@ -193,9 +193,19 @@ pub(crate) fn keygen(milvus: &SmallMilvus) -> Result<String> {
 
 /// Restores with these flags; the result must have exactly the objects of these segments.
 pub(crate) fn restore(milvus: &SmallMilvus, flags: &str, segments: &[u64]) -> Result<()> {
+    restore_by(SmallMilvus::backup_ok, milvus, flags, segments)
+}
+
+/// The same through this function, which checks the exit code.
+pub(crate) fn restore_by(
+    run: fn(&SmallMilvus, &str) -> Result<String>,
+    milvus: &SmallMilvus,
+    flags: &str,
+    segments: &[u64],
+) -> Result<()> {
     let target = tempfile::tempdir()?;
     let dir = target.path().display();
-    milvus.backup_ok(&format!("restore {flags} --data-dir {dir}/data --to-bucket {dir}/bucket"))?;
+    run(milvus, &format!("restore {flags} --data-dir {dir}/data --to-bucket {dir}/bucket"))?;
 
     let mut restored = files(&target.path().join("bucket"))?;
     restored.retain(|name, _| name.starts_with("insert_log/"));

@@ -25,5 +25,6 @@ mod transcripts;
 mod undo;
 mod unflushed;
 mod unreachable;
+mod unreadable;
 mod woodpecker;
 mod woodpecker_peer;

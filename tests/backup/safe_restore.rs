@@ -69,7 +69,7 @@ fn time_in_an_outage_is_reported_as_not_known() -> Result<()> {
     milvus.flush(3)?;
     milvus.backup_ok("take")?;
 
-    let text = milvus.backup_ok(&format!("restore --data-dir new --to-bucket ./new-bucket --at {within}"))?;
+    let text = milvus.restore_in_part(&format!("restore --data-dir new --to-bucket ./new-bucket --at {within}"))?;
     assert_says!(text, "time_is_in_a_gap");
     assert_says!(text, "range_of_the_gap", before, milvus.store.revision()?);
     ensure!(!says!(text, "newer_data_exists"), "{text}");
@@ -231,7 +231,8 @@ fn follow(milvus: &SmallMilvus, text: &str, flag: &str) -> Result<String> {
     let command = commands.find(|command| command.contains(flag));
     let command = command.with_context(|| format!("no command with {flag} is proposed:\n{text}"))?;
     ensure!(command.contains("--config eyrie.yaml"), "`{command}` lacks the configuration");
-    milvus.backup_ok(&command.replace("--config eyrie.yaml", ""))
+    let line = command.replace("--config eyrie.yaml", "");
+    if line.contains("--partial") { milvus.restore_in_part(&line) } else { milvus.backup_ok(&line) }
 }
 
 /// The newest drill in the catalog.

@@ -3,6 +3,7 @@
 usage: milvus_mistakes.py HOST:PORT prepare        `birds`; `twice`, with repeated primary keys; `brief`, with a TTL
        milvus_mistakes.py HOST:PORT delete         600 of the 1,000 birds
        milvus_mistakes.py HOST:PORT count NAME      loads it first
+       milvus_mistakes.py HOST:PORT values NAME     the first element of each vector, by key
        milvus_mistakes.py HOST:PORT release NAME    prints its ID
        milvus_mistakes.py HOST:PORT insert NAME     one more row, which is not flushed
        milvus_mistakes.py HOST:PORT drop NAME
@@ -30,7 +31,7 @@ def main():
     address, command, *names = sys.argv[1:]
     retry(lambda: connections.connect(uri=f"http://{address}", timeout=10))
     if command == "prepare":
-        create("twice", [1, 2, 2, 3])
+        create("twice", [1, 2, 3]).insert([[2], [[9.0] * 4]])
         create("brief", [1], properties={"collection.ttl.seconds": 3600})
         create("birds", list(range(1000))).load(timeout=TIMEOUT)
     elif command == "delete":
@@ -41,6 +42,10 @@ def main():
         print(Collection(names[0]).describe()["collection_id"])
     elif command == "insert":
         Collection(names[0]).insert([[1000], [[1000.0] * 4]])
+    elif command == "values":
+        Collection(names[0]).load(timeout=TIMEOUT)
+        rows = Collection(names[0]).query("id >= 0", ["vector"], consistency_level="Strong", timeout=TIMEOUT)
+        print(*(int(row["vector"][0]) for row in sorted(rows, key=lambda row: row["id"])))
     elif command == "drop":
         Collection(names[0]).drop(timeout=TIMEOUT)
     else:

@@ -88,7 +88,9 @@ impl Example {
     /// Runs the commands on a terminal, at which the user confirms a plan.
     fn run(&self, machine: &Machine) -> Result<String> {
         let commands = format!("set -e\n{}", self.commands).replace('\'', r"'\''");
-        let printed = machine.run(&format!("echo yes | SHELL=/bin/sh TERM=dumb script -qec '{commands}' /dev/null"))?;
+        let code = if self.sample.contains("Restored IN PART") { 4 } else { 0 };
+        let script = format!("echo yes | SHELL=/bin/sh TERM=dumb script -qec '{commands}' /dev/null");
+        let printed = machine.run_to_code(&script, code)?;
 
         // The answer is typed ahead, so its line break does not follow the question.
         let output = printed.replace(QUESTION, "\n").replace(&machine.path("").display().to_string(), "/var/lib/");

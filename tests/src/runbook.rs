@@ -265,6 +265,11 @@ impl Machine {
         self.run_expecting(commands, "")
     }
 
+    /// The same for a command that must end with this exit code.
+    pub fn run_to_code(&self, command: &str, code: i32) -> Result<String> {
+        self.run(&format!("{command} && code=0 || code=$?; test $code = {code}"))
+    }
+
     /// The same for commands that must also print these words.
     pub fn run_expecting(&self, commands: &str, words: &str) -> Result<String> {
         let (is_success, output) = self.try_run(commands)?;

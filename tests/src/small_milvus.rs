@@ -121,6 +121,13 @@ impl SmallMilvus {
         Ok(outcome.text)
     }
 
+    /// The same for a restore that must admit that rows may be missing.
+    pub fn restore_in_part(&self, line: &str) -> Result<String> {
+        let Outcome { code, text, .. } = self.backup(line)?;
+        ensure!(code == 4 && text.contains("Restored IN PART"), "`{line}` ended with {code}:\n{text}");
+        Ok(text)
+    }
+
     /// Tests a restore, and accepts the standing risks of this setup. Only then can `status` and `/healthz` pass.
     pub fn complete_setup(&self) -> Result<()> {
         self.backup_ok(if self.path("key").exists() { "drill --identity key" } else { "drill" })?;

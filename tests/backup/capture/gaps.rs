@@ -22,7 +22,7 @@ fn a_restore_does_not_fill_a_missing_object_with_the_content_of_an_earlier_timel
     ensure!(milvus.backup("take")?.code == 1);
 
     let lacking = milvus.store.revision()?;
-    milvus.backup_ok(&format!("restore --at {lacking} --metadata-only --partial --data-dir restored"))?;
+    milvus.restore_in_part(&format!("restore --at {lacking} --metadata-only --partial --data-dir restored"))?;
     milvus.start_store_on("restored")?;
     let take = milvus.backup("take")?;
     ensure!(take.code == 1 && take.text.contains(&log_name(1, 1000)), "{take:?}");
@@ -128,7 +128,7 @@ fn a_partial_restore_warns_of_a_content_that_only_earlier_revisions_had() -> Res
     fs::remove_file(milvus.path("bucket").join(STATISTICS))?;
     put_statistics(&milvus, None)?;
     ensure!(milvus.backup("take")?.code == 1);
-    let text = milvus.backup_ok("restore --partial --data-dir new --to-bucket ./new-bucket")?;
+    let text = milvus.restore_in_part("restore --partial --data-dir new --to-bucket ./new-bucket")?;
     assert_says!(text, "content_is_doubtful");
     ensure!(!says!(text, "start_milvus"), "{text}");
     Ok(())

@@ -44,11 +44,25 @@ fn heavy_the_advice_of_history_keeps_the_writes_between_a_release_and_a_drop() -
     script(&["drop", "birds"])?;
     machine.wait_for_backup()?;
 
+    let event = machine.run("eyrie history --collection birds --kind collection.dropped -w json 2>/dev/null")?;
+    let revision = serde_json::from_str::<serde_json::Value>(&event)?["before_revision"].take();
+    machine.run(&format!("eyrie restore --collection birds --at {revision} --as copy"))?;
+    assert_eq!(script(&["count", "copy"])?, "1001", "{event}");
+
     // With --until, a later drop may be hidden, so the advice cannot be `before-drop`.
     let history = machine.run("eyrie history --collection birds --kind dropped --until latest 2>&1")?;
     let restore = list_advice(&history).find(|command| command.starts_with("eyrie restore"));
     machine.run(restore.with_context(|| format!("no advice in:\n{history}"))?)?;
     assert_eq!(script(&["count", "birds"])?, "1001", "{history}");
+    Ok(())
+}
+
+#[test]
+fn heavy_a_restored_collection_serves_the_newest_row_of_a_repeated_key() -> Result<()> {
+    let (machine, milvus) = start_protected_milvus()?;
+    machine.wait_for_backup()?;
+    machine.run("eyrie restore --collection twice --as copy")?;
+    assert_eq!(milvus.python("milvus_mistakes.py", &["values", "copy"])?, "1 9 3");
     Ok(())
 }
 

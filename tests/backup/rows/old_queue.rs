@@ -155,7 +155,7 @@ fn writes_while_only_the_counter_of_the_clock_advances_are_restored() -> Result<
     let writes = [queue.insert(1)?, queue.insert(2)?];
     queue.take()?;
 
-    let report = queue.milvus.backup_ok(&format!("restore {}", queue.targets("new")))?;
+    let report = queue.milvus.restore_in_part(&format!("restore {}", queue.targets("new")))?;
     ensure!(queue.read_writes("new-queue")? == writes, "{report}");
     Ok(())
 }
@@ -211,7 +211,7 @@ fn replayed_rows_have_live_segments_and_those_of_a_later_partition_are_named() -
     }
     queue.lose_store()?;
 
-    let report = queue.milvus.backup_ok("restore --metadata-only --data-dir new")?;
+    let report = queue.milvus.restore_in_part("restore --metadata-only --data-dir new")?;
     assert_says!(report, "rows_of_unknown_schema", 6);
     queue.milvus.start_store_on("new")?;
     for segment in [3, 4] {
@@ -249,7 +249,7 @@ fn the_log_begins_again_after_a_gap_without_a_flush() -> Result<()> {
     let after = queue.insert(3)?;
     queue.take()?;
 
-    let report = queue.milvus.backup_ok(&format!("restore {}", queue.targets("new")))?;
+    let report = queue.milvus.restore_in_part(&format!("restore {}", queue.targets("new")))?;
     assert_says!(report, "row_log_has_gap");
     ensure!(queue.read_writes("new-queue")? == [before, after], "{report}");
     ensure!(queue.milvus.backup("check")?.code == 1, "the gap has writes that Milvus has not flushed");

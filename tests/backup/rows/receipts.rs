@@ -262,7 +262,7 @@ fn the_row_log_continues_if_the_checkpoint_was_in_the_lost_end() -> Result<()> {
     queue.tick()?;
     let later = queue.insert(7)?;
     queue.take()?;
-    queue.milvus.backup_ok(&format!("restore {}", queue.targets("now")))?;
+    queue.milvus.restore_in_part(&format!("restore {}", queue.targets("now")))?;
     ensure!(queue.read_writes("now-queue")? == [later]);
     Ok(())
 }
@@ -305,7 +305,7 @@ fn the_row_log_continues_in_an_emptied_queue_that_reuses_the_id_of_an_unread_che
     let later = queue.insert(7)?;
     let taken = queue.take()?.text;
     ensure!(!says!(taken, "queue_lacks_message"), "{taken}");
-    queue.milvus.backup_ok(&format!("restore {}", queue.targets("now")))?;
+    queue.milvus.restore_in_part(&format!("restore {}", queue.targets("now")))?;
     ensure!(queue.read_writes("now-queue")? == [later]);
     Ok(())
 }

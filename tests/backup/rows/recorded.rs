@@ -84,6 +84,28 @@ fn a_milvus_whose_manifests_have_no_keys_of_logs_is_archived_and_restored() -> R
 }
 
 #[test]
+fn a_milvus_after_3_0_gets_the_state_of_its_nodes_and_no_later_summary() -> Result<()> {
+    let mut scene = Scene::unpack("master-nodes-rocksmq", true)?;
+    for side in ["before", "from"] {
+        scene.put_revisions(side)?;
+        scene.backup("take")?;
+    }
+    let list_state = "etcdctl get --prefix --keys-only by-dev/meta/streamingnode-meta/ | grep -c vchannel";
+    let state = scene.machine.run(list_state)?;
+
+    let later = "objects/walsummary/by-dev-rootcoord-dml_0/manifest/00000000000000000009";
+    scene.machine.run(&format!("mkdir -p $(dirname {later}) && echo later > {later}"))?;
+    let targets = "--data-dir new --to-bucket ./objects --into-existing --to-queue rocksmq:///var/lib/rebuilt";
+    let report = scene.machine.run_to_code(&format!("eyrie restore {targets}"), 3)?;
+    ensure!(report.contains("UNKNOWN") && !scene.machine.path(later).exists(), "{report}");
+
+    scene.machine.store = None;
+    scene.machine.start_store("eyrie serve --data-dir new")?;
+    assert_eq!(scene.machine.run(list_state)?, state);
+    Ok(())
+}
+
+#[test]
 fn the_woodpecker_of_a_later_2_6_is_refused_for_an_earlier_2_6() -> Result<()> {
     let scene = Scene::unpack(NESTED_RECORDING, true)?;
     scene.put_revisions("before")?;
@@ -176,7 +198,7 @@ fn keeping_woodpecker_for_a_bucket_without_its_files_is_warned_of() -> Result<()
     scene.put_revisions("from")?;
     scene.backup("take")?;
 
-    let report = scene.backup("restore --data-dir new --to-bucket ./elsewhere --keep-queue")?;
+    let report = scene.machine.run_to_code("eyrie restore --data-dir new --to-bucket ./elsewhere --keep-queue", 4)?;
     assert_says!(report, "copy_woodpecker_folder", "wp/");
     Ok(())
 }

@@ -173,10 +173,11 @@ fn the_backup_after_a_restore_refuses_the_old_queue_and_has_the_rows_of_the_new_
     let history = queue.milvus.backup_ok("history")?;
     assert_says!(history, "rows_in_collection", 4100, "birds");
     queue.milvus.store.kill9()?;
-    let objects = queue.milvus.backup_ok(&format!("restore --objects-only --to-bucket ./objects --at {before}"))?;
+    let objects =
+        queue.milvus.restore_in_part(&format!("restore --objects-only --to-bucket ./objects --at {before}"))?;
     ensure!(objects.contains(&format!("--at {}", &before[..19])), "{objects}");
 
-    let report = queue.milvus.backup_ok(&format!("restore {} --at {before}", queue.targets("first")))?;
+    let report = queue.milvus.restore_in_part(&format!("restore {} --at {before}", queue.targets("first")))?;
     assert_says!(report, "setting_must_name_queue", "milvus.queue");
     queue.continue_on("first")?;
     let taken = queue.milvus.backup("take")?;
@@ -205,7 +206,7 @@ fn messages_that_were_dropped_unread_are_a_gap_until_milvus_has_flushed() -> Res
     assert_says!(taken.text, "queue_dropped_messages");
     let checked = check(&queue)?;
     ensure!(checked["ok"] == false && checked["rows_until_ms"].as_u64() <= Some(dropped_ms), "{checked}");
-    let report = queue.milvus.backup_ok(&format!("restore {}", queue.targets("gap")))?;
+    let report = queue.milvus.restore_in_part(&format!("restore {}", queue.targets("gap")))?;
     assert_says!(report, "row_log_has_gap");
 
     queue.save_checkpoint()?;

@@ -87,6 +87,11 @@ impl SmallQueue {
         self.append(DELETE, |request| request.number(7, 1).number(8, u64::MAX).number(11, rows))
     }
 
+    /// Writes a message that no release can decode.
+    pub(super) fn append_unreadable(&mut self) -> Result<()> {
+        self.database.append(CHANNEL, self.last_id() + 1, &[0xff; 9]).map(drop)
+    }
+
     /// Writes a time tick, and saves Milvus's clock.
     pub(super) fn tick(&mut self) -> Result<()> {
         self.append(TICK, |request| request)?;

@@ -70,7 +70,8 @@ fn the_page_on_a_corrupt_queue_shows_the_diagnosis_and_the_report() -> Result<()
     assert_says!(refused, "queue_is_unusable", scene.machine.path("milvus/rocksmq/MANIFEST-").display());
     assert_says!(refused, "new_queue_is_advised", "eyrie recover --at latest");
 
-    let report = check_output(&scene, &page, "## 2.", "--yes")?;
+    let report = scene.machine.run_to_code(&format!("{} --yes 2>errors", page.block("## 2.")?), 4)?;
+    page.check_sample("## 2.", &report, &scene.machine)?;
     assert_says!(report, "old_queue_is_not_restored");
     check_recovery(&report);
     Ok(())

@@ -157,7 +157,7 @@ fn content_of_another_timeline_is_used_only_with_a_warning() -> Result<()> {
     fs::remove_file(milvus.path("bucket").join(log_name(2, 1000)))?;
     milvus.backup("take")?;
 
-    let text = milvus.backup_ok("restore --partial --data-dir new --to-bucket ./new-bucket")?;
+    let text = milvus.restore_in_part("restore --partial --data-dir new --to-bucket ./new-bucket")?;
     assert_says!(text, "other_timeline");
     let warning = text.lines().find(|line| says!(line, "other_timeline")).with_context(|| text.clone())?;
     ensure!(warning.contains(&log_name(2, 1000)) && warning.contains("birds"), "{text}");

@@ -51,7 +51,8 @@ fn heavy_a_dropped_collection_is_restored_by_one_command_and_exported() -> Resul
     world.refuses("restore --collection birds --identity key --at before-drop", "--replace")?;
     tail.stop()?;
 
-    let export = "export --collection birds --at before-drop --identity key --to backups --name past";
+    let export =
+        "export --collection birds --at before-drop --identity key --allow-unencrypted --to backups --name past";
     assert_says!(world.run(export)?, "one_collection_exported", 1);
     assert_says!(world.refusal(export)?, "export_exists");
     std::fs::create_dir_all(world.path("backups/begun/binlogs"))?;
@@ -59,7 +60,8 @@ fn heavy_a_dropped_collection_is_restored_by_one_command_and_exported() -> Resul
     assert_says!(world.refusal("export --identity key --to backups --name begun")?, "export_exists");
     std::fs::remove_dir_all(world.path("backups/begun"))?;
     // There is no row log, and `fish` has unflushed rows.
-    let all = output(&mut world.command("export --identity key --to backups --name all")?, 1)?.0;
+    world.refuses("export --identity key --to backups --name all", "--allow-unencrypted")?;
+    let all = output(&mut world.command("export --identity key --allow-unencrypted --to backups --name all")?, 1)?.0;
     assert_says!(all, "partial_export_is_counted", 2);
     let storage = |folder| format!("storage: {{provider: local, rootPath: '{}'}}", world.path(folder).display());
     let settings =
@@ -123,7 +125,7 @@ fn heavy_partitions_replacements_and_databases_are_restored_on_s3() -> Result<()
 
 fn restore_partition_whose_drop_is_not_archived(world: &World, milvus: &Milvus, ants: &Value) -> Result<()> {
     session(milvus, &["drop-winter"])?;
-    let report = world.run("restore --collection zoo.ants --partition winter --at before-drop")?;
+    let report = output(&mut world.command("restore --collection zoo.ants --partition winter --at before-drop")?, 1)?.0;
     assert_says!(report, "drop_is_not_archived");
     assert_says!(report, "partition_restored", "winter", "zoo.ants");
     assert_says!(report, "row_count", 199);

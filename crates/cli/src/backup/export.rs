@@ -21,7 +21,8 @@ Common tasks:
   Every collection, as of now:  eyrie backup export --to s3://backups/backup --name monday
   A dropped collection:         … --collection birds --at before-drop
 
-Restore it with `eyrie milvus-backup restore -n NAME`. The backup is not encrypted.
+Restore it with `eyrie milvus-backup restore -n NAME`. The backup is not encrypted, so an encrypted archive
+needs --allow-unencrypted.
 
 Exit code: 0 all rows are exported, 1 the export is partial or failed (the same command continues it),
 2 nothing was written.")]
@@ -44,6 +45,9 @@ pub(super) struct Export {
     /// Continue even if binlogs are missing or damaged
     #[arg(long)]
     partial: bool,
+    /// Export from an encrypted archive, although the export is not encrypted
+    #[arg(long)]
+    allow_unencrypted: bool,
     /// Print what would be exported, and write nothing
     #[arg(long)]
     pub(super) dry_run: bool,
@@ -83,6 +87,7 @@ impl Export {
             to: target_bucket(&self.to, self.to_config.as_deref(), &config)?,
             name: self.name.clone(),
             partial: self.partial,
+            allows_unencrypted: self.allow_unencrypted || self.dry_run,
             renderer: renderer(Operation::Export, &self.settings),
         };
         prepare_export(&config, &archive, request, reporter).await

@@ -73,6 +73,8 @@ const FAILED: i32 = 1;
 const REFUSED: i32 = 2;
 /// Everything was copied, but this release does not understand enough of Milvus to verify the rows.
 const UNKNOWN: i32 = 3;
+/// Restored, but the result is not, or may not be, all that the source had at that time.
+const IN_PART: i32 = 4;
 
 #[derive(Parser)]
 #[command(

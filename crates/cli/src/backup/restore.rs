@@ -60,8 +60,8 @@ Common tasks (docs/runbooks has a page for each):
 Without --at, the newest point in time is restored. If etcd restarted empty, the last point in time before that is used.
 
 Exit code: 0 restored and verified, 1 failed (run the same command again to continue), 2 nothing was changed,
-3 copied, but this release does not understand enough of this Milvus to verify the rows.
-With --partial, the exit code is also 0 if data is missing. The report lists that data.")]
+3 copied, but this release does not understand enough of this Milvus to verify the rows,
+4 restored in part (the warnings say what is missing or may differ).")]
 #[command(group = clap::ArgGroup::new("selection").conflicts_with_all(OF_FULL_RESTORE))]
 pub(super) struct Restore {
     #[command(flatten)]

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use eyrie_archive::config::Config;
+use eyrie_archive::findings::Consequence;
 use eyrie_archive::{Archive, ErrorKind, Result};
 use eyrie_restore::collection::narrow_row_counts;
 use eyrie_restore::render::{Operation, Renderer};
@@ -11,7 +12,7 @@ use serde_json::json;
 
 use super::init::{FOR_INIT, KEY_FILE};
 use super::settings::Settings;
-use super::{DONE, Exit, OrExit, Output, UNKNOWN};
+use super::{DONE, Exit, IN_PART, OrExit, Output, UNKNOWN};
 use crate::output::{describe_error, is_verbose, out};
 use crate::progress::{self, Progress};
 
@@ -110,7 +111,11 @@ async fn plan_and_run(
                     None => out(&report.summary().to_string()),
                 },
             }
-            let code = if report.has_doubt() { UNKNOWN } else { DONE };
+            let code = match report.consequence() {
+                Consequence::Harmless => DONE,
+                Consequence::Differs => IN_PART,
+                Consequence::NotUnderstood => UNKNOWN,
+            };
             // Dropping the report deletes the restore marker. It comes last, so that an interrupted command can be run
             // again.
             drop(report);

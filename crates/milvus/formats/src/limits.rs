@@ -77,8 +77,5 @@ pub(crate) const DELETES_PER_LOG: usize = 500_000;
 /// within minutes; the limit keeps one that is stuck from making a restore read days of the row log.
 pub(crate) const REPEATED_DELETES_AGE_MAX_MS: u64 = 60 * 60 * 1000;
 
-/// Primary keys of a collection that are compared to find repeated ones; about 20 MB.
-pub(crate) const COMPARED_KEYS_MAX: usize = 1_000_000;
-
 /// Dropped fields of a collection that are considered. It bounds the memory for a damaged `max_field_id`.
 pub(crate) const DROPPED_FIELDS_MAX: usize = 65_536;

@@ -85,6 +85,7 @@ impl Archived {
 
     async fn prepare_export(&self) -> Result<PreparedExport> {
         let request = ExportRequest {
+            allows_unencrypted: false,
             selection: None,
             at: RestorePoint::At(PointInTime::Latest),
             timeline: None,

@@ -4,13 +4,12 @@ use eyrie_catalog::catalog::Outage;
 use eyrie_catalog::record::{SegmentFault, WriteCheck};
 use eyrie_catalog::rows::RowGap;
 use eyrie_catalog::{Revision, SourceLoss, SourcePath, TimelineId, UnixMillis, Verdict};
-use eyrie_milvus_formats::broadcast::BroadcastKind;
 use eyrie_milvus_formats::logical::CollectionName;
 use eyrie_milvus_formats::snapshot_jobs::UnfinishedRestore;
 use eyrie_milvus_formats::{Catalog, Doubt, Doubts};
 use eyrie_milvus_queues::{Preparation, QueueConfig};
 
-use super::{ChangeWarning, PartialRestore};
+use super::{ChangeWarning, Consequence, PartialRestore};
 use crate::Error;
 use crate::point::RequestedPoint;
 
@@ -67,8 +66,6 @@ pub enum Warning {
     OnlyMetadata,
     /// A drill does not test the newest revision.
     NewestNotTested,
-    /// An export has no encryption, unlike its archive.
-    ExportInClear,
     /// About Milvus's old queue.
     Queue(QueueWarning),
     /// About the replayed writes.
@@ -98,11 +95,7 @@ impl Warning {
     /// Whether something that this release does not understand leaves the rows of a collection unknown.
     #[must_use]
     pub fn is_doubt(&self) -> bool {
-        match self {
-            Self::NotUnderstood { .. } => true,
-            Self::Change(warning) => matches!(warning.change.kind, BroadcastKind::Unknown(_)),
-            _ => false,
-        }
+        self.consequence() == Consequence::NotUnderstood
     }
 }
 
@@ -199,8 +192,8 @@ pub enum CollectionWarning {
     KeyDeleted { partition: Option<String>, at_ms: UnixMillis },
     /// The collection was dropped within a gap of the change log.
     DroppedInGap { partition: Option<String>, from_ms: UnixMillis, to_ms: UnixMillis },
-    /// The archive ends at this time, before its drop.
-    DropNotArchived { partition: Option<String>, until_ms: UnixMillis },
+    /// The archive ends at this time, before its drop has ended, or before it has begun.
+    DropNotArchived { partition: Option<String>, until_ms: UnixMillis, has_begun: bool },
     /// No backup is running, so a truncate after the one at this time would be unknown.
     TruncateMayBeOld(UnixMillis),
     /// An earlier collection of its name had more rows, at this point. `database` is the new name of its database.
@@ -213,8 +206,10 @@ pub enum CollectionWarning {
     Expires(u64),
     /// The collection's rows expire at the times in this field.
     ExpiresByField(String),
-    /// At least so many rows have the primary key of another.
-    RepeatedKeys(u64),
+    /// So many rows are left out, because their partition has a newer row with their primary key.
+    OlderRowsLeftOut(u64),
+    /// So many primary keys have rows in several partitions, whose order the import does not keep.
+    KeysInSeveralPartitions(u64),
     /// The writes of so many milliseconds were only in the queue.
     Unflushed(u64),
     /// The row log lacks its channels.

@@ -6,15 +6,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use eyrie_archive::cut_files::SuspectFiles;
-use eyrie_archive::findings::{CollectionWarning, Remedy, Warning};
+use eyrie_archive::findings::{CollectionWarning, Consequence, Remedy, Warning};
 use eyrie_archive::wording::plural;
 use eyrie_archive::{Archive, Error, ErrorKind, IndexReading, Result};
-use eyrie_catalog::Entry;
+use eyrie_catalog::{Entry, PointInTime};
 use eyrie_milvus_formats::logical::bm25::TermField;
 use eyrie_milvus_formats::logical::folders::{collection_of_file, name_in_folder};
 use eyrie_milvus_formats::logical::is_load_wanted;
 use eyrie_milvus_formats::logical::meta::SegmentBackup;
 use eyrie_milvus_formats::logical::stored_segments::{Removed, log_names, remove_incomplete};
+use eyrie_milvus_formats::salvage::PrimaryKey;
 use eyrie_milvus_formats::{ObjectName, ObjectRoot};
 use eyrie_object_storage::progress::Reporter;
 use futures::{StreamExt, TryStreamExt};
@@ -24,7 +25,7 @@ use super::log_files::invalid;
 use super::manifests::{read_manifests, refuse_rows};
 use super::metadata::CollectionAtPoint;
 use super::point::Reader;
-use super::{CollectionVerdict, PlannedCollection, TargetAction};
+use super::{CollectionVerdict, PlannedCollection, RestorePoint, TargetAction};
 use crate::render::describe_missing_binlogs;
 
 /// The versions of each log in the index, by its name below any root.
@@ -161,8 +162,8 @@ impl Reader<'_> {
             .advise(Remedy::SkipMissingBinlogs(lack)))
     }
 
-    /// Warns of what makes an import differ from what the user expects: rows that expire, and repeated primary keys.
-    pub(super) fn warn_of_surprises(&mut self, contents: &Contents, repeated_keys: u64) {
+    /// Warns of rows that expire.
+    pub(super) fn warn_of_expiry(&mut self, contents: &Contents) {
         let name = contents.at_point.archived.name();
         let backup = &contents.at_point.archived.backup;
         let of_schema = backup.schema.iter().flat_map(|schema| &schema.properties);
@@ -174,10 +175,6 @@ impl Reader<'_> {
                 ("ttl_field", _) => self.warn(&name, CollectionWarning::ExpiresByField(property.value.clone())),
                 _ => {}
             }
-        }
-
-        if repeated_keys > 0 {
-            self.warn(&name, CollectionWarning::RepeatedKeys(repeated_keys));
         }
     }
 
@@ -216,22 +213,33 @@ impl Reader<'_> {
 }
 
 impl Contents {
-    /// Counts its live rows. Returns how many of them were seen to repeat a key.
-    pub(super) async fn count_live_rows(&mut self, archive: &Archive) -> u64 {
+    /// Counts its live rows. `visit` sees their keys, unless Milvus has generated them, so that none can repeat.
+    pub(super) async fn count_live_rows(&mut self, archive: &Archive, mut visit: impl FnMut(&PrimaryKey)) {
         if self.at_point.verdict.doubt.is_some() {
-            return 0;
+            return;
         }
         let backup = &self.at_point.archived.backup;
         let has_generated_keys = backup.fields().any(|field| field.auto_id);
-        if has_generated_keys && backup.segments().all(|segment| segment.deltalogs.is_empty()) {
-            self.live_rows = Some(backup.rows().unsigned_abs());
-            return 0;
-        }
+        self.live_rows = if has_generated_keys && backup.segments().all(|segment| segment.deltalogs.is_empty()) {
+            Some(backup.rows().unsigned_abs())
+        } else {
+            // the copy reports a damaged log
+            self.count_rows(archive, None, |_, key, _| visit(key)).await.ok()
+        };
+    }
 
-        // the copy reports a damaged log
-        let count = self.count_rows(archive, None).await.ok();
-        self.live_rows = count.as_ref().map(|count| count.alive);
-        count.map_or(0, |count| count.repeated)
+    /// Lets every warning that concerns it, and is not harmless, count against its verdict.
+    pub(super) fn apply_warnings(&mut self, warnings: &[Warning], at: RestorePoint) {
+        let at = if let RestorePoint::At(at) = at { at } else { PointInTime::Latest };
+        let name = self.at_point.archived.name();
+        let is_own = |warning: &&Warning| match warning {
+            Warning::Collection(other, _) => *other == name,
+            // These have set the verdicts of their collections.
+            Warning::RowsOf(..) | Warning::Change(_) => false,
+            _ => true,
+        };
+        self.at_point.verdict.omits_writes |=
+            warnings.iter().filter(is_own).any(|warning| warning.consequence_at(at) == Consequence::Differs);
     }
 
     /// Whether any of its rows are encrypted in the archive.

@@ -74,6 +74,24 @@ impl Reader<'_> {
         Ok(Drops { may_exist_again: true, ..Drops::default() })
     }
 
+    /// The drop of the wanted collection for which `history` names this revision. Clients could write until the drop ended,
+    /// so the revision stands for the state with those writes.
+    pub(super) async fn find_drop_after(
+        &self,
+        at: PointInTime,
+        timeline: Option<TimelineId>,
+    ) -> Result<Option<FoundDrop>> {
+        let (PointInTime::Revision(revision), Some(_)) = (at, &self.wanted.collection) else { return Ok(None) };
+        let line = self.catalog.required_timeline(timeline.unwrap_or(self.catalog.current().id))?;
+        let Some(at_ms) = self.catalog.verdict(line, revision).at_ms else { return Ok(None) };
+
+        let next_ms = line.current_until(revision).unwrap_or(at_ms);
+        let until = PointInTime::Time(UnixMillis(next_ms.0.saturating_add_unsigned(DROP_SERIES_PAUSE_MS)));
+        // The restore itself reports a revision that cannot be read, and needs no later file.
+        let Ok(drops) = self.read_drops(line, (Some(revision), Some(until)), &[]).await else { return Ok(None) };
+        Ok(drops.last.into_iter().chain(drops.earlier).find(|drop| drop.before == revision && drop.is_exact))
+    }
+
     /// Whether the key of the collection was deleted. Milvus marks a collection as dropped before it does that.
     pub(super) async fn is_deletion(&self, drop: &FoundDrop) -> Result<bool> {
         let Self { archive, catalog, .. } = self;
@@ -90,23 +108,32 @@ impl Reader<'_> {
         Ok(deleted.any(|event| is_collection(event.key()) && event.key().ends_with(suffix.as_bytes())))
     }
 
+    async fn read_drops(
+        &self,
+        line: &Timeline,
+        (after, until): (Option<Revision>, Option<PointInTime>),
+        ignored: &[CollectionId],
+    ) -> Result<Drops> {
+        let query = HistoryQuery {
+            since: after.map(|revision| PointInTime::Revision(revision.next())),
+            until,
+            timeline: Some(line.id),
+            root: self.root.map(str::to_owned),
+            kinds: ["collection", "partition", "alias"].iter().flat_map(|kind| kind.parse()).collect(),
+            ..HistoryQuery::default()
+        };
+        let mut entries = Vec::new();
+        let mut keep = |entry: HistoryEntry| entries.push(entry);
+        History::new(self.archive.clone(), query, &self.catalog)?.advance(&self.catalog, &mut keep).await?;
+        Ok(select(&entries, &self.wanted, ignored))
+    }
+
     async fn search_timeline(&self, line: &Timeline, ignored: &[CollectionId]) -> Result<Drops> {
         let mut steps_back = 1;
         loop {
             let start =
                 if steps_back < line.fulls.len() { line.fulls.values().rev().nth(steps_back - 1) } else { None };
-            let query = HistoryQuery {
-                since: start.map(|full| PointInTime::Revision(full.taken.revision.next())),
-                timeline: Some(line.id),
-                root: self.root.map(str::to_owned),
-                kinds: ["collection", "partition", "alias"].iter().flat_map(|kind| kind.parse()).collect(),
-                ..HistoryQuery::default()
-            };
-            let mut entries = Vec::new();
-            let mut keep = |entry: HistoryEntry| entries.push(entry);
-            History::new(self.archive.clone(), query, &self.catalog)?.advance(&self.catalog, &mut keep).await?;
-
-            let drops = select(&entries, &self.wanted, ignored);
+            let drops = self.read_drops(line, (start.map(|full| full.taken.revision), None), ignored).await?;
             let Some(start) = start else { return Ok(drops) };
             let sees_all_steps =
                 |oldest: &FoundDrop| oldest.at_ms.since(start.taken.taken_at_ms) > DROP_SERIES_PAUSE_MS;

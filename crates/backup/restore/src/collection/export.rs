@@ -43,6 +43,8 @@ pub struct ExportRequest {
     pub name: String,
     /// Exports what exists, even if the archive lacks binlogs.
     pub partial: bool,
+    /// Exports the rows of an encrypted archive, although an export is not encrypted.
+    pub allows_unencrypted: bool,
     /// Words the findings for the caller's command.
     pub renderer: Renderer,
 }
@@ -116,13 +118,18 @@ async fn plan_export(
     let mut contents = reader.find_binlogs(found, reporter).await?;
     for collection in &mut contents {
         collection.check_convertible(archive, reporter).await?;
-        collection.count_live_rows(archive).await;
+        collection.count_live_rows(archive, |_| ()).await;
     }
 
-    let Reader { mut warnings, notes, .. } = reader;
-    if contents.iter().any(Contents::is_encrypted) {
-        warnings.push(Warning::ExportInClear);
+    if !request.allows_unencrypted && contents.iter().any(Contents::is_encrypted) {
+        return Err(invalid(format!(
+            "the archive is encrypted, but everybody who can read {to} could read the export"
+        ))
+        .advise("to export the rows without encryption, add --allow-unencrypted"));
     }
+    contents.iter_mut().for_each(|collection| collection.apply_warnings(&reader.warnings, request.at));
+
+    let Reader { mut warnings, notes, .. } = reader;
     for collection in contents.iter().filter(|collection| collection.lacks_term_vectors()) {
         warnings.push(Warning::Collection(collection.at_point.archived.name(), CollectionWarning::LacksTermVectors));
     }

@@ -11,7 +11,8 @@ use eyrie_catalog::PointInTime;
 use eyrie_milvus_formats::binlog::Values;
 use eyrie_milvus_formats::ids::{CollectionId, HybridTs};
 use eyrie_milvus_formats::logical::meta::SegmentBackup;
-use eyrie_milvus_formats::logical::{Deletes, Grouping, RowCount, layout};
+use eyrie_milvus_formats::logical::{Deletes, Grouping, LiveRows, layout};
+use eyrie_milvus_formats::salvage::PrimaryKey;
 use eyrie_milvus_formats::salvage::schema::TIME_FIELD;
 use eyrie_object_storage::progress::Reporter;
 use futures::{StreamExt, TryStreamExt};
@@ -119,9 +120,9 @@ async fn count_until(
         let has_same_writes = until.is_some() == contents.at_point.verdict.replayed.is_some();
         if contents.at_point.verdict.is_complete()
             && has_same_writes
-            && let Ok(count) = contents.count_rows(archive, until).await
+            && let Ok(rows) = contents.count_rows(archive, until, |_, _, _| ()).await
         {
-            let counted = Counted { rows: count.alive, replayed: contents.at_point.verdict.replayed };
+            let counted = Counted { rows, replayed: contents.at_point.verdict.replayed };
             counts.insert(CollectionId(contents.at_point.archived.backup.collection_id), counted);
         }
     }
@@ -136,27 +137,37 @@ async fn count_until(
 }
 
 impl Contents {
-    /// Fails if a log is damaged, or if Milvus has encrypted it.
-    pub(super) async fn count_rows(&self, archive: &Archive, until: Option<HybridTs>) -> Result<RowCount> {
+    /// Shows each live row to `visit`, with its key and its time. Fails if a log is damaged, or if Milvus has encrypted it.
+    pub(super) async fn count_rows(
+        &self,
+        archive: &Archive,
+        until: Option<HybridTs>,
+        mut visit: impl FnMut(&SegmentBackup, &PrimaryKey, u64),
+    ) -> Result<u64> {
         let archive = &self.at_point.hold(archive).await;
         let backup = &self.at_point.archived.backup;
         let key = backup.key_field_id().ok_or_else(|| invalid("the collection has no primary key"))?;
         let counter = Counter { reader: SegmentReader::new(archive, backup, key), contents: self, until };
 
-        let mut count = RowCount::default();
+        let mut count = 0;
         let of_collection = counter.read_deletes(backup.l0_segments.iter()).await?;
         for partition in &backup.partition_backups {
             let segments = || partition.segment_backups.iter();
             let of_partition = counter.read_deletes(segments().filter(|segment| segment.is_l0)).await?;
 
-            let reads = segments().filter(|segment| !segment.is_l0).map(|segment| counter.read_segment(segment));
+            let mut with_rows = segments().filter(|segment| !segment.is_l0);
+            let reads = with_rows.clone().map(|segment| counter.read_segment(segment));
             let mut reads = futures::stream::iter(reads).buffered(SEGMENTS_COUNTED_AT_ONCE);
-            while let Some(SegmentRows { logs, deletes, until }) = reads.try_next().await? {
+            while let Some((SegmentRows { logs, deletes, until }, segment)) =
+                reads.try_next().await?.zip(with_rows.next())
+            {
+                let mut live = LiveRows::default();
                 for (keys, times) in logs {
-                    count
-                        .add_log(&[&of_collection, &of_partition, &deletes], until, keys, &times)
+                    let all = [&of_collection, &of_partition, &deletes];
+                    live.add_log_and_visit(&all, until, (keys, &times), |key, time| visit(segment, key, time))
                         .map_err(undecodable)?;
                 }
+                count += live.alive;
             }
         }
         Ok(count)

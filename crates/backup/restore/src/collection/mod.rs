@@ -40,6 +40,7 @@ mod manifests;
 mod metadata;
 mod point;
 mod prepare;
+mod repeated_keys;
 mod segment_reader;
 mod temporary_log;
 mod text;
@@ -186,7 +187,7 @@ pub struct CollectionVerdict {
     pub unflushed_ms: Option<u64>,
     /// Whether writes are missing because a file of the row log is damaged.
     pub is_row_log_damaged: bool,
-    /// Whether the row log has writes that are left out, or has a gap. A warning says why.
+    /// Whether writes of the point in time are left out, or may be. A warning says why.
     pub omits_writes: bool,
     /// What the row log adds; `None` if it is not used.
     pub replayed: Option<ReplayedWrites>,

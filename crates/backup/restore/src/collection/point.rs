@@ -141,23 +141,19 @@ impl<'a> Reader<'a> {
         milvus: Option<&RunningMilvus>,
         reporter: &Reporter,
     ) -> Result<Vec<CollectionAtPoint>> {
-        let read = match at {
-            RestorePoint::At(at) => {
-                reporter.step("reading the metadata");
-                self.read_at(at, timeline).await
-            }
-            RestorePoint::BeforeDrop => {
-                reporter.step("searching the history for the drop");
-                self.is_before_drop = true;
-                self.read_before_archived_drop(timeline, milvus).await
-            }
-        };
+        self.is_before_drop = at == RestorePoint::BeforeDrop;
+        reporter.step(if self.is_before_drop { "searching the history for the drop" } else { "reading the metadata" });
+        let read = self.read_once_archived(at, timeline, milvus).await;
         let mut collections = read.map_err(advise_on_archive)?;
         collections.sort_by_key(|collection| collection.archived.name());
         Ok(collections)
     }
 
     async fn read_at(&mut self, at: PointInTime, timeline: Option<TimelineId>) -> Result<Vec<CollectionAtPoint>> {
+        if let Some(drop) = self.find_drop_after(at, timeline).await? {
+            self.is_before_drop = true;
+            return Ok(vec![self.read_before(&drop).await?]);
+        }
         let (timeline, keys) = self.keys(at, timeline).await?;
         if at == PointInTime::Latest
             && let Some(collections) = self.read_consistent(timeline, &keys).await?
@@ -190,9 +186,10 @@ impl<'a> Reader<'a> {
         Ok(collections)
     }
 
-    /// A running backup gets a moment to archive a drop that has just happened, with the writes before it.
-    async fn read_before_archived_drop(
+    /// A running backup gets a moment to archive a drop or the writes that have just happened.
+    async fn read_once_archived(
         &mut self,
+        at: RestorePoint,
         timeline: Option<TimelineId>,
         milvus: Option<&RunningMilvus>,
     ) -> Result<Vec<CollectionAtPoint>> {
@@ -208,11 +205,11 @@ impl<'a> Reader<'a> {
         };
 
         // Milvus cannot be asked for a truncate, so only the archive shows one that has just happened.
-        if milvus.is_some() && is_backup_running(&self.catalog) {
+        if self.is_before_drop && milvus.is_some() && is_backup_running(&self.catalog) {
             tokio::time::sleep(DROP_POLL).await;
             self.catalog = self.archive.read_catalog().await?.catalog;
         }
-        let mut collections = self.read_before_drop(timeline, milvus).await?;
+        let mut collections = self.read_now(at, timeline, milvus).await?;
         let mut known = None;
         while is_backup_running(&self.catalog)
             && began.elapsed() < DROP_ARCHIVED_WITHIN
@@ -230,9 +227,21 @@ impl<'a> Reader<'a> {
             known = Some(reading);
             self.warnings.truncate(warning_count);
             self.notes.truncate(note_count);
-            collections = self.read_before_drop(timeline, milvus).await?;
+            collections = self.read_now(at, timeline, milvus).await?;
         }
         Ok(collections)
+    }
+
+    async fn read_now(
+        &mut self,
+        at: RestorePoint,
+        timeline: Option<TimelineId>,
+        milvus: Option<&RunningMilvus>,
+    ) -> Result<Vec<CollectionAtPoint>> {
+        match at {
+            RestorePoint::At(at) => self.read_at(at, timeline).await,
+            RestorePoint::BeforeDrop => self.read_before_drop(timeline, milvus).await,
+        }
     }
 
     async fn read_before_drop(
@@ -374,7 +383,11 @@ impl<'a> Reader<'a> {
             if is_dropped {
                 collections.push(instance.describe(id, &self.wanted)?);
                 let partition = self.wanted.partition.clone();
-                let warning = CollectionWarning::DropNotArchived { partition, until_ms: keys.at_ms };
+                let warning = CollectionWarning::DropNotArchived {
+                    partition,
+                    until_ms: keys.at_ms,
+                    has_begun: begun.contains(&id),
+                };
                 self.warnings.push(Warning::Collection(name.clone(), warning));
             }
         }

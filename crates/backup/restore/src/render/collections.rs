@@ -25,7 +25,7 @@ impl Renderer {
                  not restored",
                 name_part(name, partition.as_deref())
             ),
-            Warning::DropNotArchived { partition, until_ms } => format!(
+            Warning::DropNotArchived { partition, until_ms, .. } => format!(
                 "the archive does not have the drop of {} yet, so the archive's newest point in time ({until_ms}) is \
                  used. Later changes are not restored. If no backup is running, run {} to archive them while etcd \
                  still has them",
@@ -53,12 +53,17 @@ impl Renderer {
             Warning::ExpiresByField(field) => {
                 format!("the rows of {name} expire at the times in its field {}", printable(field))
             }
-            Warning::RepeatedKeys(count) => format!(
-                "{name} has primary keys that were inserted more than once: at least {} with the same key as another \
-                 row. All rows are restored, but not their order, so a query may return the older row for such a \
-                 key. A restore of all of Milvus, or `{open}`, keeps the order",
-                plural(*count, "row"),
+            Warning::OlderRowsLeftOut(count) => format!(
+                "{name} has primary keys that were inserted more than once, and this Milvus's import cannot keep their \
+                 order. So only the newest row of each key is restored, which is what a query returned: the restore \
+                 leaves out {}. A restore of all of Milvus, or `{open}`, has all rows",
+                plural(*count, "older row"),
                 open = command_name!("open")
+            ),
+            Warning::KeysInSeveralPartitions(count) => format!(
+                "{name} has {} in more than one partition. All these rows are restored, but not their order, so a \
+                 query of all partitions may return the older row for such a key",
+                plural(*count, "primary key")
             ),
             Warning::Unflushed(period_ms) => format!(
                 "{name} was not flushed: inserts and deletes of the last {} before this point in time were only in the \

@@ -88,7 +88,6 @@ impl Finding for Warning {
             Self::SettingsUnwritten(error) => format!("the settings files could not be written: {}", error.what()),
             Self::OnlyMetadata => "this archive has only Milvus's metadata: no rows can be restored from it".into(),
             Self::NewestNotTested => "the newest revision cannot be restored completely, and is not tested".into(),
-            Self::ExportInClear => "the archive is encrypted, but the exported backup is not".into(),
             Self::Queue(warning) => warning.describe(renderer),
             Self::Rows(warning) => warning.describe(renderer),
             Self::RowsOf(names, warning) => format!("{names}: {}", warning.describe(renderer)),

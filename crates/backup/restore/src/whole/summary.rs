@@ -1,10 +1,12 @@
 //! Plan and report in about twenty lines: the time, collections and rows, then the steps.
 
+use eyrie_archive::WritesEnd;
+use eyrie_catalog::PointInTime;
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 use std::ops::RangeInclusive;
 
-use eyrie_archive::findings::{Loss, Warning};
+use eyrie_archive::findings::{Consequence, Loss, Warning};
 use eyrie_milvus_formats::TransformReport;
 use eyrie_milvus_formats::catalog::CollectionState;
 use eyrie_milvus_formats::description::CollectionDescription;
@@ -70,6 +72,12 @@ impl RestorePlan {
     /// Whether the rows of a collection are unknown, because this release does not understand something.
     pub fn has_doubt(&self) -> bool {
         self.warnings.iter().any(Warning::is_doubt)
+    }
+
+    /// The worst consequence of its warnings.
+    pub fn consequence(&self) -> Consequence {
+        let at = if self.point.writes == WritesEnd::Newest { PointInTime::Latest } else { self.point.at() };
+        self.warnings.iter().map(|warning| warning.consequence_at(at)).max().unwrap_or_default()
     }
 
     /// The collections that exist, the largest first.
@@ -184,7 +192,11 @@ impl RestoreReport {
     }
 
     fn describe_outcome(&self) -> &'static str {
-        if self.has_doubt() { "Copied, but the result is UNKNOWN" } else { "Restored and verified" }
+        match self.consequence() {
+            Consequence::Harmless => "Restored and verified",
+            Consequence::Differs => "Restored IN PART",
+            Consequence::NotUnderstood => "Copied, but the result is UNKNOWN",
+        }
     }
 
     fn write_steps(&self, f: &mut Formatter<'_>) -> fmt::Result {

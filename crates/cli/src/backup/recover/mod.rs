@@ -45,7 +45,8 @@ In Kubernetes and Compose, `recover` needs the agent that `eyrie init` installs.
 with your kubectl or docker. Without containers, `recover` prints the commands that start etcd and Milvus.
 
 Exit code: 0 recovered and checked, or nothing is lost; 1 unfinished (run the same command again to continue), or a check
-has failed; 2 nothing was changed; 3 copied on a host, but this release does not understand enough to verify the rows.")]
+has failed; 2 nothing was changed; 3 copied on a host, but this release does not understand enough to verify the rows;
+4 restored in part on a host (the warnings say what is missing or may differ).")]
 #[command(group = clap::ArgGroup::new("site").args(["kubernetes", "compose", "container"]).conflicts_with_all(["Settings", "data_dir"]))]
 #[allow(clippy::struct_excessive_bools, reason = "they are flags")]
 pub(super) struct Recover {

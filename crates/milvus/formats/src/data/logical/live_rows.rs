@@ -3,7 +3,7 @@
 //! [`removes_row`] decides for each row. Filtering by primary key alone would lose rows that were written again after a
 //! delete.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use super::meta::{CollectionBackup, SegmentBackup};
@@ -13,7 +13,7 @@ use crate::data::delete_rule::removes_row;
 use crate::data::salvage::{PrimaryKey, Rows, format_delete, read_deletes};
 use crate::data::wal::columns::STRING;
 use crate::ids::HybridTs;
-use crate::limits::{COMPARED_KEYS_MAX, DELETES_PER_LOG};
+use crate::limits::DELETES_PER_LOG;
 
 /// The latest delete of each primary key in some delta logs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -58,42 +58,6 @@ impl SegmentBackup {
             }
         }
         times
-    }
-}
-
-/// Counts the live rows of a collection, and those whose primary key an earlier live row has too.
-#[derive(Clone, Debug, Default)]
-pub struct RowCount {
-    /// Number of live rows.
-    pub alive: u64,
-    /// The repetitions that were seen. In a large collection, only a sample of the keys is compared.
-    pub repeated: u64,
-    /// The lowest hashes of the keys.
-    sample: BTreeSet<u64>,
-}
-
-impl RowCount {
-    /// Adds the rows of a log, as [`LiveRows::add_log`] does.
-    ///
-    /// # Errors
-    /// As [`LiveRows::add_log`].
-    pub fn add_log(
-        &mut self,
-        deletes: &[&Deletes],
-        until: Option<u64>,
-        keys: Values,
-        times: &Values,
-    ) -> Result<(), Error> {
-        LiveRows::default().add_log_and_visit(deletes, until, (keys, times), |key| {
-            self.alive += 1;
-            let hash = key.spread();
-            if self.sample.len() < COMPARED_KEYS_MAX || self.sample.last().is_some_and(|last| hash <= *last) {
-                self.repeated += u64::from(!self.sample.insert(hash));
-            }
-            if self.sample.len() > COMPARED_KEYS_MAX {
-                self.sample.pop_last();
-            }
-        })
     }
 }
 
@@ -171,15 +135,19 @@ impl LiveRows {
         keys: Values,
         times: &Values,
     ) -> Result<(), Error> {
-        self.add_log_and_visit(deletes, until, (keys, times), |_| {})
+        self.add_log_and_visit(deletes, until, (keys, times), |_, _| {})
     }
 
-    fn add_log_and_visit(
+    /// Like [`Self::add_log`], and shows the key and the timestamp of each live row.
+    ///
+    /// # Errors
+    /// As [`Self::add_log`].
+    pub fn add_log_and_visit(
         &mut self,
         deletes: &[&Deletes],
         until: Option<u64>,
         (keys, times): (Values, &Values),
-        mut visit_live: impl FnMut(&PrimaryKey),
+        mut visit_live: impl FnMut(&PrimaryKey, u64),
     ) -> Result<(), Error> {
         let Values::Numbers(times) = times else { return Err(Error::binlog("the timestamps are not numbers")) };
         if keys.len() != times.len() {
@@ -196,7 +164,7 @@ impl LiveRows {
                     self.applied.add(key, *deleted_at)
                 }
                 deleted_at => {
-                    visit_live(&key);
+                    visit_live(&key, written_at);
                     self.rows.add(position);
                     self.alive += 1;
                     self.again += u64::from(deleted_at.is_some());
@@ -251,16 +219,6 @@ mod tests {
 
         assert_eq!([0, 1].map(|place| living.rows.has(place)), [true, false]);
         assert_eq!(SegmentBackup::default().apply_commit_time(numbers(&[10])), numbers(&[10]));
-    }
-
-    #[test]
-    fn only_live_rows_count_as_repeated() {
-        let mut count = RowCount::default();
-        count.add_log(&[&deletes(&[(1, 20)])], None, numbers(&[1, 1, 2]), &numbers(&[19, 20, 5])).unwrap();
-        assert_eq!((count.alive, count.repeated), (2, 0));
-
-        count.add_log(&[], None, numbers(&[2]), &numbers(&[6])).unwrap();
-        assert_eq!((count.alive, count.repeated), (3, 1));
     }
 
     #[test]

@@ -24,6 +24,7 @@ pub mod manifest;
 pub mod meta;
 pub mod meta_files;
 pub mod names;
+mod repeated_keys;
 mod schedule;
 mod schema_wire;
 mod stored_fields;
@@ -36,10 +37,11 @@ pub use completeness::{IncompleteSegment, check_segment, incomplete_segments, is
 pub use dynamic_id::{DynamicIdSearch, find_max_field_id};
 pub use elements::ElementType;
 pub use layout::{BackupName, Grouping};
-pub use live_rows::{Deletes, LiveRows, RowCount, bound_live_rows};
+pub use live_rows::{Deletes, LiveRows, bound_live_rows};
 pub use manifest::Manifest;
 pub use meta_files::{MetaFiles, assemble, read_full};
 pub use names::{CollectionName, Filter, Rename, Renames};
+pub use repeated_keys::RepeatedKeys;
 
 /// The property in which Milvus 3.0 keeps the highest ID that a field of the collection has had.
 pub const MAX_FIELD_ID: &str = "max_field_id";

@@ -13,7 +13,7 @@ pub enum PrimaryKey {
 
 impl PrimaryKey {
     /// A uniformly distributed hash that depends only on the key.
-    pub(crate) fn spread(&self) -> u64 {
+    pub fn spread(&self) -> u64 {
         let seed = match self {
             PrimaryKey::Number(number) => *number as u64,
             PrimaryKey::Text(text) => text.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {

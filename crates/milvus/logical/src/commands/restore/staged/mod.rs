@@ -91,6 +91,11 @@ impl RunningMilvus {
         self.clients.milvus.version() >= grants::MOVES_GRANTS
     }
 
+    /// Whether imported rows keep their timestamps, which decide between rows with the same primary key.
+    pub fn keeps_order_of_imports(&self) -> bool {
+        (super::import::REST_IMPORTS..super::import::COMMITS_IMPORTS).contains(&self.clients.milvus.version())
+    }
+
     /// Whether this release has snapshots of collections.
     pub fn supports_snapshots(&self) -> bool {
         self.clients.milvus.version().0 >= 3
