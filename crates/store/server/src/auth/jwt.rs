@@ -36,6 +36,11 @@ pub(crate) enum KeyError {
     NoKey,
     #[error("cannot read the key {}: {source}", .file.display())]
     Unreadable { file: PathBuf, source: ReadError },
+    #[error(
+        "the RSA key cannot be used in constant time ({0}), so clients could compute it. Replace priv-key and pub-key on \
+         all members with a key of 2048, 3072 or 4096 bits: openssl genrsa -out FILE 2048"
+    )]
+    UnsafeRsa(ring::error::KeyRejected),
     #[error("the secret file is empty")]
     EmptySecret,
     #[error("priv-key is not a private key in PEM format: {0}")]
@@ -78,7 +83,7 @@ impl Jwt {
         let private = settings.private_key.as_deref().map(read).transpose()?;
         let public = settings.public_key.as_deref().map(read).transpose()?;
         let sign = private.as_deref().map(|key| signing_key(algorithm, key)).transpose()?;
-        let sign = sign.map(|key| Signer::new(algorithm, key));
+        let sign = sign.map(|key| Signer::new(algorithm, key)).transpose()?;
         let verify = match (&public, &private) {
             // As in etcd, a shared secret is always that of priv-key.
             (_, Some(key)) if matches!(family(algorithm), Family::Secret) => public_part(algorithm, key)?,

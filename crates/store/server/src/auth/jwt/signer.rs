@@ -8,7 +8,7 @@ use ring::rand::SystemRandom;
 use ring::signature::{self, RsaEncoding, RsaKeyPair};
 use serde::Serialize;
 
-use crate::log_warn;
+use super::KeyError;
 
 /// Why no token was issued.
 #[derive(Debug, thiserror::Error)]
@@ -27,12 +27,12 @@ pub(crate) enum SignError {
 /// A private key, with the code that signs with it.
 pub(super) enum Signer {
     Ring(RsaKeyPair, &'static dyn RsaEncoding),
-    /// All other algorithms, and RSA keys that `ring` rejects.
+    /// All other algorithms.
     Library(EncodingKey),
 }
 
 impl Signer {
-    pub(super) fn new(algorithm: Algorithm, key: EncodingKey) -> Self {
+    pub(super) fn new(algorithm: Algorithm, key: EncodingKey) -> Result<Self, KeyError> {
         let padding: &'static dyn RsaEncoding = match algorithm {
             Algorithm::RS256 => &signature::RSA_PKCS1_SHA256,
             Algorithm::RS384 => &signature::RSA_PKCS1_SHA384,
@@ -40,22 +40,10 @@ impl Signer {
             Algorithm::PS256 => &signature::RSA_PSS_SHA256,
             Algorithm::PS384 => &signature::RSA_PSS_SHA384,
             Algorithm::PS512 => &signature::RSA_PSS_SHA512,
-            _ => return Self::Library(key),
+            _ => return Ok(Self::Library(key)),
         };
 
-        match RsaKeyPair::from_der(key.as_bytes()) {
-            Ok(pair) => Self::Ring(pair, padding),
-            // A member with such a key must still start after an upgrade.
-            Err(reason) => {
-                log_warn!(
-                    "the RSA key of --auth-token cannot be used in constant time, so clients that can authenticate may \
-                     be able to compute the key. Tokens still work. Replace priv-key and pub-key on all members: \
-                     openssl genrsa -out FILE 2048",
-                    "reason" = reason.to_string()
-                );
-                Self::Library(key)
-            }
-        }
+        Ok(Self::Ring(RsaKeyPair::from_der(key.as_bytes()).map_err(KeyError::UnsafeRsa)?, padding))
     }
 
     /// The signed token.

@@ -25,7 +25,6 @@ fn every_kind_of_key_signs_and_verifies() {
         ("PS256", "rsa.pem", ""),
         ("PS384", "rsa1.pem", ""),
         ("PS512", "rsa1.pem", "rsa.pub"),
-        ("RS256", "short.pem", ""),
         ("ES256", "ec.sec1", ""),
         ("ES256", "ec.pem", ""),
         ("ES256", "ec.pem", "ec.pub"),
@@ -109,4 +108,9 @@ fn wrong_settings_say_what_to_give() {
     assert!(wrong("RS256", "nowhere", "").contains("cannot read the key"));
     assert!(wrong("RS256", "ec.pem", "").contains("priv-key"));
     assert!(wrong("RS256", "other.pem", "rsa.pub").contains("do not match"));
+}
+
+#[test]
+fn an_rsa_key_of_an_unsafe_size_is_refused() {
+    assert!(matches!(Jwt::open(&settings("RS256", "short.pem", "")), Err(KeyError::UnsafeRsa(_))));
 }
