@@ -133,7 +133,7 @@ const WORKING: [(&str, &str); 34] = [
     ("migrate --data-dir etcd --target-version 3.7", ""),
     ("migrate --data-dir etcd --target-version=3.5 --force", ""),
     ("migrate --data-dir apart --wal-dir apart-log --target-version 3.6", ""),
-    ("rescue etcd --to s0 --dry-run --exact-only --bucket ./full --bucket-root files", "=revision 47"),
+    ("rescue etcd --to s0 --dry-run --exact-only --without-login --bucket ./full --bucket-root files", "=revision 47"),
     ("rescue etcd --to s3 --data-dir-format etcd", "=etcd --data-dir s3"),
     ("rescue apart --from-wal-dir apart-log --to s1 --uncommitted -w json", "json"),
     (

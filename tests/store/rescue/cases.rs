@@ -198,6 +198,28 @@ fn uncommitted_entry_is_left_out_unless_it_is_asked_for() -> Result<()> {
 }
 
 #[test]
+fn a_store_whose_users_are_lost_is_written_only_on_request() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let mut store = Setup::new(&Program::upstream()?, dir.path())?.flags(&["--bcrypt-cost=4"]).start()?;
+    // so large that the keys get a page of their own
+    store.etcdctl_ok(&["put", "large", &"x".repeat(2000)])?;
+    for line in ["put key value", "user add root:first", "user grant-role root root", "auth enable"] {
+        store.etcdctl_ok(&line.split(' ').collect::<Vec<_>>())?;
+    }
+    store.stop()?;
+
+    let file = store.setup.data.join("member/snap/db");
+    let mut database = std::fs::read(&file)?;
+    let has_users = |page: &&mut [u8]| page.windows(9).any(|name| name == b"authUsers");
+    database.chunks_mut(4096).filter(has_users).for_each(|page| page.fill(0));
+    std::fs::write(&file, database)?;
+    let image = [damaged(&Image::read(&store.setup.data)?, Part::Log, Fault::Delete)];
+    RescueRun::of(&image, "")?.expect_refusal("--without-login")?;
+    assert_eq!(RescueRun::of(&image, "--without-login")?.start()?.etcdctl_ok(&["get", "key"])?, "key\nvalue\n");
+    Ok(())
+}
+
+#[test]
 fn users_and_refused_writes_are_replayed_from_the_log() -> Result<()> {
     for program in programs()? {
         let dir = tempfile::tempdir()?;

@@ -125,7 +125,7 @@ fn run_case(original: &Original, seed: u64, is_etcd: bool) -> Result<String> {
     let silent_changes = if is_etcd { in_place.count() * 6 } else { 0 };
     let has_all = members.iter().any(|member| member.log_has_all || member.database_has_all || member.both_have_all);
     let images: Vec<Image> = members.into_iter().map(|member| member.image).collect();
-    let run = RescueRun::of(&images, "-w json")?;
+    let run = RescueRun::of(&images, "-w json --without-login")?;
 
     let check = || {
         if run.code == Some(1) && !has_all {

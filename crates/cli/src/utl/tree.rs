@@ -96,7 +96,7 @@ static MIGRATE: [Flag; 7] = [
     Flag::path("wal-dir", "Path to the new WAL directory (use --data-dir if none given)"),
 ];
 
-static RESCUE: [Flag; 12] = [
+static RESCUE: [Flag; 13] = [
     Flag::text(
         "bucket",
         "",
@@ -110,6 +110,7 @@ static RESCUE: [Flag; 12] = [
     ),
     Flag::bool("dry-run", "Report what can be recovered, and write nothing"),
     Flag::bool("exact-only", "Recover only a state that the store really had: omit writes that follow a lost write"),
+    Flag::bool("without-login", "Write the new store although its users are lost, so that it asks for no login"),
     Flag::path("from-wal-dir", "WAL directory of the damaged member, if it is outside its data directory"),
     Flag::text("initial-advertise-peer-urls", "http://localhost:2380", "Peer URLs of the new member"),
     Flag::text("initial-cluster", "", "All members of the new cluster (only this one if none given)"),

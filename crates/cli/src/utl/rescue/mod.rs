@@ -65,6 +65,13 @@ pub(super) fn run(parsed: &Parsed) -> CommandResult {
     let data_dir = to.as_deref().map(Path::new);
     let rescue = lock::wait(parsed, || Rescue::plan(&request, data_dir)).map_err(Failure::error)?;
 
+    if written && rescue.report.may_have_lost_login && !parsed.bool("without-login") {
+        return Err(Failure::error(
+            "the users are lost, so the new store would serve everybody, although the old one may have required a \
+             login. Nothing was written. Add --without-login. If you had users, let the new store listen only on \
+             127.0.0.1 until you have added them again",
+        ));
+    }
     if written && let Some(data_dir) = data_dir {
         let target = RestoreTarget {
             data_dir,

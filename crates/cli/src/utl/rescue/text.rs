@@ -240,6 +240,7 @@ mod tests {
             users: 0,
             roles: 0,
             auth_enabled: false,
+            may_have_lost_login: false,
             voters: 1,
             uncommitted_applied: 0,
             uncommitted_left_out: 0,

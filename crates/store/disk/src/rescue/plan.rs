@@ -280,9 +280,12 @@ impl Planner<'_> {
 
         let mut missing = describe_gaps(&database);
         let exact_revision = database.exact_revision();
+        let has_users = |database: &Database| AUTH_BUCKETS.iter().all(|bucket| database.buckets.contains_key(bucket));
+        let has_copy = older.is_some() || self.candidates.iter().any(|other| has_users(&other.database));
         self.replace_lost_buckets(&mut database, older, &mut missing);
 
         let mut replay = Replay::of(self.format, &database)?;
+        replay.are_users_lost = !has_copy;
         replay.notes.push(format!("revisions up to {} are from what is left of {}", replay.revision(), database.name));
         (replay.is_exact, replay.exact_revision, replay.missing) = (false, exact_revision, missing);
 

@@ -32,6 +32,8 @@ pub(super) struct Replay {
     pub uses_log: bool,
     /// Records of etcd's database that nothing has confirmed.
     pub unverified: BTreeSet<Position>,
+    /// Whether no copy of the users and roles was left.
+    pub are_users_lost: bool,
     pub uncommitted_applied: usize,
     pub doubtful_keys: BTreeSet<Bytes>,
     pub missing: Vec<String>,
@@ -74,6 +76,7 @@ impl Replay {
             is_exact: true,
             uses_log: true,
             unverified: BTreeSet::new(),
+            are_users_lost: false,
             uncommitted_applied: 0,
             doubtful_keys: BTreeSet::new(),
             missing: Vec::new(),

@@ -68,6 +68,8 @@ pub struct RescueReport {
     pub roles: usize,
     /// Whether the new store requires authentication.
     pub auth_enabled: bool,
+    /// Whether the users are lost, and the old store may have required authentication.
+    pub may_have_lost_login: bool,
     /// Number of voters of the old cluster; 0 if that is unknown.
     pub voters: usize,
     /// Number of applied entries that no directory records as committed.

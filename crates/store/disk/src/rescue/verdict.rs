@@ -1,6 +1,7 @@
 //! Decides what may be claimed about a recovered state, and writes the report.
 
 use eyrie_state::MemTables;
+use eyrie_state::{Author, Command};
 use eyrie_text::plural;
 
 use super::RescueRequest;
@@ -72,6 +73,7 @@ pub(super) fn judge(
         users: auth.users().len(),
         roles: auth.roles().len(),
         auth_enabled: auth.enabled(),
+        may_have_lost_login: replay.are_users_lost && !auth.enabled() && !shows_no_login(log),
         voters: replay.voters().len(),
         uncommitted_applied: replay.uncommitted_applied,
         uncommitted_left_out: left_out,
@@ -84,6 +86,17 @@ pub(super) fn judge(
 }
 
 /// Why the store may have acknowledged writes after the last applied entry.
+/// Whether the log has writes, and nothing that an authenticated user has requested.
+fn shows_no_login(log: &ClusterLog<'_>) -> bool {
+    let mut requests = log.committed.values().filter_map(|entry| match &entry.action {
+        Action::Apply(request) => Some(request),
+        _ => None,
+    });
+    requests.clone().any(|request| matches!(request.command, Command::Put(_) | Command::Txn(_)))
+        && !requests
+            .any(|request| matches!(request.author, Author::User { .. }) || matches!(request.command, Command::Auth(_)))
+}
+
 fn describe_later_writes(replay: &Replay, log: &ClusterLog<'_>, left_out: usize) -> Vec<String> {
     let mut missing = Vec::new();
     let index = replay.position.0;
