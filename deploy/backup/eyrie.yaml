@@ -15,7 +15,7 @@ archive:
   region: eu-central-1
   access-key: !env ARCHIVE_ACCESS_KEY
   secret-key: !env ARCHIVE_SECRET_KEY
-# The public key that `eyrie backup keygen` prints. Without this key, the archive is not encrypted.
+# The public key that `eyrie backup keygen` prints. The backup needs it, or else `allow-unencrypted: true`.
 # recipients: [age1...]
 # Keeps every point in time for 7 days, and snapshots for up to 90 days. Without this section, nothing expires.
 retention: {tail: 7d}

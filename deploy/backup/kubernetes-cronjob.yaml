@@ -22,7 +22,7 @@ data:
       region: eu-central-1
       access-key: !file /etc/eyrie-secrets/archive-access-key
       secret-key: !file /etc/eyrie-secrets/archive-secret-key
-    # the public key of `eyrie backup keygen`
+    # The public key of `eyrie backup keygen`. The backup needs it, or else `allow-unencrypted: true`.
     # recipients: [age1...]
     # Keeps every point in time for 7 days, and snapshots for up to 90 days. Without this section, nothing expires.
     retention: {tail: 7d}

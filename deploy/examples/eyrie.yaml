@@ -6,7 +6,7 @@ source:
 archive: /var/lib/eyrie/archive
 # Keeps every point in time for 7 days, and snapshots for up to 90 days. Without this section, nothing expires.
 retention: {tail: 7d}
-# The public key that `eyrie backup keygen` prints.
+# The public key that `eyrie backup keygen` prints. The backup needs it, or else `allow-unencrypted: true`.
 # recipients: [age1...]
 # Without this section, only metadata is archived.
 # milvus:

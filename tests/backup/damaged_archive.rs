@@ -130,7 +130,7 @@ fn a_backup_that_continues_a_replica_keeps_what_was_copied_after_a_lost_record()
 fn a_copy_does_not_drop_revisions_that_only_the_damaged_replica_has() -> Result<()> {
     let (milvus, revision) = lose_record_of_replica()?;
     snapshot_with(&milvus, 4)?;
-    for line in ["verify --read-data", &format!("forget --at {revision}")] {
+    for line in ["verify --read-data", &format!("forget --at {revision} --yes --skip-replicas")] {
         milvus.backup_ok(line)?;
     }
     ensure!(milvus.backup(&format!("restore --at {revision} --dry-run --data-dir new --to-bucket ./new"))?.code != 0);
@@ -184,7 +184,7 @@ fn a_replica_that_stands_in_for_latest_says_that_the_archive_had_a_newer_point()
     snapshot_with(&milvus, 3)?;
 
     // the archive no longer has the second snapshot, and has lost the third
-    for line in ["verify --read-data", &format!("forget --at {second}")] {
+    for line in ["verify --read-data", &format!("forget --at {second} --yes --skip-replicas")] {
         milvus.backup_ok(line)?;
     }
     fs::remove_file(paths_below(&milvus.path("archive/full"))?.into_iter().max().context("a snapshot")?)?;

@@ -41,6 +41,45 @@ fn a_held_point_outlasts_retention_until_it_is_released() -> Result<()> {
 }
 
 #[test]
+fn a_hold_is_of_the_present_and_survives_a_rebuild() -> Result<()> {
+    let (milvus, _) = with_snapshots("")?;
+    milvus.flush(4)?;
+    milvus.backup_ok("hold present")?;
+    milvus.backup_ok("hold released")?;
+    milvus.backup_ok("release released")?;
+
+    fs::remove_dir_all(milvus.path("archive/catalog"))?;
+    milvus.backup_ok("rebuild")?;
+    assert_says!(run_refused(&milvus, "release released")?, "unknown_label");
+    restore(&milvus, "--partial --at present", &[1, 2, 3, 4])
+}
+
+#[test]
+fn a_promoted_replica_keeps_its_history_until_the_user_shortens_it() -> Result<()> {
+    let (milvus, _) = with_snapshots(SHORT_RETENTION)?;
+    let replica = milvus.path("replica").display().to_string();
+    milvus.configure(&format!(
+        "{SHORT_RETENTION}\nreplicas: [{{name: far, archive: {replica}, retention: {{tail: 365d}}}}]"
+    ))?;
+    for line in ["copy", "verify --read-data --replica far", "expire --replica far"] {
+        milvus.backup_ok(line)?;
+    }
+    fs::remove_dir_all(milvus.path("archive"))?;
+    fs::rename(&replica, milvus.path("archive"))?;
+    fs::remove_dir_all(milvus.path("state"))?;
+    milvus.configure(SHORT_RETENTION)?;
+
+    milvus.backup_ok("take")?;
+    milvus.backup_ok("verify --read-data")?;
+    let promoted = snapshots(&milvus)?;
+    expire(&milvus)?;
+    assert_eq!(snapshots(&milvus)?, promoted);
+    milvus.backup_ok("expire --shorten")?;
+    assert!(snapshots(&milvus)? < promoted);
+    Ok(())
+}
+
+#[test]
 fn a_running_agent_records_holds_and_forgets() -> Result<()> {
     let (milvus, revisions) = with_snapshots(&crate::backup::replicas::agent_settings()?.1)?;
     let _agent = Agent::start_writing(&milvus)?;
@@ -48,7 +87,7 @@ fn a_running_agent_records_holds_and_forgets() -> Result<()> {
     milvus.backup_ok(&format!("hold first --at {}", revisions[0]))?;
     assert_says!(run_refused(&milvus, &format!("forget --at {}", revisions[0]))?, "point_is_held");
     milvus.backup_ok("release first")?;
-    milvus.backup_ok(&format!("forget --at {}", revisions[0]))?;
+    milvus.backup_ok(&format!("forget --at {} --yes", revisions[0]))?;
     assert_eq!(milvus.backup(&format!("ls --at {}", revisions[0]))?.code, 2);
     milvus.backup_ok("expire")?;
     assert!(!files(&milvus.path("archive/full"))?.keys().any(|name| name.contains(&format!("{:012}", revisions[0]))));
@@ -81,10 +120,13 @@ fn forget_deletes_one_point_and_never_the_newest() -> Result<()> {
     assert_says!(run_refused(&milvus, "forget --timeline 1")?, "point_is_the_newest");
     assert_says!(run_refused(&milvus, "forget --at 4711")?, "nothing_to_forget");
     milvus.backup_ok(&format!("forget --at {} --dry-run", revisions[1]))?;
+    run_refused(&milvus, &format!("forget --at {}", revisions[1]))?;
     assert!(files(&milvus.path("archive"))? == before, "the archive was changed");
 
-    milvus.backup_ok(&format!("forget --at {}", revisions[1]))?;
-    assert_eq!(snapshots(&milvus)?, 2);
+    milvus.configure(&format!("replicas: [{{name: far, archive: {}}}]", milvus.path("replica").display()))?;
+    milvus.backup_ok("copy")?;
+    milvus.backup_ok(&format!("forget --at {} --yes", revisions[1]))?;
+    assert_eq!((snapshots(&milvus)?, files(&milvus.path("replica/full"))?.len()), (2, 2));
     milvus.backup_ok("verify --read-data")?;
     restore(&milvus, &format!("--at {}", revisions[0]), &[1])?;
     restore(&milvus, "--at latest", &[1, 2, 3])

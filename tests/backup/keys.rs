@@ -253,7 +253,7 @@ fn the_keys_of_a_replica_follow_its_origin() -> Result<()> {
 fn no_maintenance_lets_a_later_backup_write_in_clear() -> Result<()> {
     let (milvus, ..) = with_backup()?;
     milvus.configure(SHORT_RETENTION)?;
-    for line in ["verify --read-data", "hold first", "release first", "expire", "drill --identity old"] {
+    for line in ["verify --read-data", "hold first --at latest", "release first", "expire", "drill --identity old"] {
         milvus.backup_ok(line)?;
         let taken = milvus.backup("take")?;
         assert!(taken.code == 2, "after `{line}`: {taken:?}");
@@ -321,13 +321,16 @@ fn all_data_is_encrypted_after_the_backup_of_a_busy_store_was_stopped() -> Resul
 }
 
 #[test]
-fn all_data_is_encrypted_also_after_a_repair_without_configured_recipients() -> Result<()> {
+fn a_repair_encrypts_and_needs_the_configured_recipients() -> Result<()> {
     let (milvus, ..) = with_backup()?;
     milvus.flush(2)?;
     milvus.backup_ok("take")?;
     let objects = milvus.path("archive/objects");
     fs::remove_file(objects.join(files(&objects)?.keys().next().context("an object")?))?;
+    let configuration = fs::read(milvus.path("eyrie.yaml"))?;
     milvus.configure("")?;
+    assert_eq!(milvus.backup("verify --repair")?.code, 1, "anybody may have added a key to the catalog");
+    fs::write(milvus.path("eyrie.yaml"), configuration)?;
     milvus.backup_ok("verify --repair")?;
 
     assert_all_data_is_encrypted(&milvus)?;

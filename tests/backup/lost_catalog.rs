@@ -48,7 +48,7 @@ fn a_rebuilt_catalog_restores_every_timeline_and_is_continued() -> Result<()> {
 
     // timeline 2 keeps the objects that timeline 1 has copied
     milvus.backup("verify --read-data")?;
-    milvus.backup_ok("forget --timeline 1")?;
+    milvus.backup_ok("forget --timeline 1 --yes")?;
     milvus.configure(&format!("{recipients}\n{SHORT_RETENTION}"))?;
     std::thread::sleep(std::time::Duration::from_millis(1200));
     milvus.backup_ok("expire")?;

@@ -53,6 +53,7 @@ fn the_backup_continues_on_the_replica_after_the_first_site_is_lost() -> Result<
     restore(&milvus, &format!("--replica far --identity key --timeline 1 --at {copied}"), &[1, 2])?;
 
     // the settings of that timeline describe the lost archive
+    milvus.store.kill9()?;
     let flags = format!("--timeline 1 --at {copied} --data-dir again/data --to-bucket again/bucket");
     milvus.backup_ok(&format!("restore --archive ./replica --identity key {flags}"))?;
     let written = files(&milvus.path("again"))?;

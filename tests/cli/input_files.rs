@@ -321,7 +321,7 @@ impl Work {
         let program = Program::under_test()?;
         let mut command = Command::new(&program.serve[0]);
         command.args(args).current_dir(self.dir.path()).env_clear().env("HOME", self.dir.path()).env(name, value);
-        command.env("AWS_EC2_METADATA_DISABLED", "true");
+        command.env("AWS_EC2_METADATA_DISABLED", "true").env("EYRIE_ALLOW_UNENCRYPTED", "true");
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let output = bounded(&mut command, LIMIT)?;
         let told = [output.stdout, output.stderr].concat();

@@ -133,6 +133,7 @@ def test_chart_archives_the_queue():
         ("http://minio:9000", "http://r-minio:9000"),
         ("s3://backups/milvus", "s3://backups/chart"),
         ("region: eu-central-1", "endpoint: http://r-minio:9000"),
+        ("# recipients: [age1...]", "allow-unencrypted: true"),
     ]:
         assert example in defaults, example
         defaults = defaults.replace(example, real)

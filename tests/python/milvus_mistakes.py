@@ -7,6 +7,8 @@ usage: milvus_mistakes.py HOST:PORT prepare        `birds`; `twice`, with repeat
        milvus_mistakes.py HOST:PORT release NAME    prints its ID
        milvus_mistakes.py HOST:PORT insert NAME     one more row, which is not flushed
        milvus_mistakes.py HOST:PORT drop NAME
+       milvus_mistakes.py HOST:PORT fleeting NAME   100 rows with a TTL of 20 seconds
+       milvus_mistakes.py HOST:PORT ttl NAME
 """
 
 import sys
@@ -46,6 +48,10 @@ def main():
         Collection(names[0]).load(timeout=TIMEOUT)
         rows = Collection(names[0]).query("id >= 0", ["vector"], consistency_level="Strong", timeout=TIMEOUT)
         print(*(int(row["vector"][0]) for row in sorted(rows, key=lambda row: row["id"])))
+    elif command == "fleeting":
+        create(names[0], list(range(100)), properties={"collection.ttl.seconds": 20})
+    elif command == "ttl":
+        print(dict(Collection(names[0]).describe()["properties"]).get("collection.ttl.seconds"))
     elif command == "drop":
         Collection(names[0]).drop(timeout=TIMEOUT)
     else:

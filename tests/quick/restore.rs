@@ -51,6 +51,31 @@ fn a_plan_has_the_exact_number_of_rows_after_unflushed_deletes() -> Result<()> {
 }
 
 #[test]
+fn a_printed_time_means_the_same_when_it_is_typed_without_its_offset() -> Result<()> {
+    let milvus = Installation::unpack("2.5.8-rocksmq")?;
+    milvus.replay_with_backups()?;
+    let run = |line: &str| -> Result<String> {
+        let output = milvus.command(line)?.env("TZ", "<+08>-8").output()?;
+        Ok(String::from_utf8([output.stdout, output.stderr].concat())?)
+    };
+
+    let time = regex::Regex::new(r"(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d:\d\d)[.\d]* ?(\S*)")?;
+    for line in ["list", "history", "hold first", "restore --data-dir new --to-bucket ./other --empty-queue --dry-run"]
+    {
+        let output = run(line)?;
+        let zones: Vec<&str> = time.captures_iter(&output).map(|parts| parts.extract::<3>().1[2]).collect();
+        ensure!(!zones.is_empty() && zones.iter().all(|zone| zone.starts_with("+08:00")), "{output}");
+    }
+
+    let held = run("hold again")?;
+    let printed = time.find(&held).context("a time")?.as_str().replace("+08:00.", "");
+    let list_at = |at: &str| run(&format!("ls --at {at}"));
+    let listed = list_at(&printed)?;
+    ensure!(listed.contains("insert_log") && listed == list_at(&format!("{printed}+08:00"))?, "{listed}");
+    Ok(())
+}
+
+#[test]
 fn recover_takes_no_other_configuration_for_that_of_the_folders_compose_project() -> Result<()> {
     let milvus = Installation::unpack("2.5.8-rocksmq")?;
     std::fs::write(milvus.path("eyrie-compose.yaml"), "")?;
@@ -105,7 +130,10 @@ fn a_damaged_object_is_found_and_never_restored() -> Result<()> {
 
     for line in ["restore --data-dir eyrie-store/data", "verify --read-data"] {
         let (code, output) = milvus.try_backup(line)?;
-        ensure!(code != 0 && output.contains("_log/"), "`{line}` has ended with {code}:\n{output}");
+        ensure!(
+            code != 0 && ["_log/", "_stats/"].iter().any(|kind| output.contains(kind)),
+            "`{line}` has ended with {code}:\n{output}"
+        );
     }
     let lost = files(&milvus.path("lost/milvus"))?;
     for (name, content) in files(&milvus.path("milvus"))? {

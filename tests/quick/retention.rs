@@ -56,7 +56,7 @@ fn with_four_snapshots() -> Result<Installation> {
     milvus.replay_with_backups()?;
 
     take_after_gap(&milvus, b"first")?;
-    milvus.backup("hold first")?;
+    milvus.backup("hold first --at latest")?;
     take_after_gap(&milvus, b"second")?;
     Ok(milvus)
 }

@@ -34,7 +34,7 @@ inside eyrie up &
 until curl -s --noproxy '*' 127.0.0.1:9280/api/v1/overview | grep -q 'keys are protected'; do sleep 0.2; done
 inside eyrie-entrypoint etcdctl put greeting hello
 inside /opt/bitnami/scripts/etcd/healthcheck.sh
-inside eyrie backup take --config /usr/share/doc/eyrie/examples/eyrie.yaml
+inside eyrie backup take --allow-unencrypted --config /usr/share/doc/eyrie/examples/eyrie.yaml
 inside eyrie backup drill --config /usr/share/doc/eyrie/examples/eyrie.yaml \
   --command 'test "$(etcdctl get greeting --print-value-only)" = hello'
 "#;

@@ -13,6 +13,8 @@ use yaml_serde::Value;
 
 /// The variable that names the configuration.
 const VARIABLE: &str = "EYRIE_CONFIG";
+/// The variable that lets a new archive be unencrypted.
+const ALLOW_UNENCRYPTED: &str = "EYRIE_ALLOW_UNENCRYPTED";
 /// Where `backup init --from` writes it, in its working directory.
 pub(crate) const HOST_CONFIG: &str = "eyrie-backup/eyrie.yaml";
 /// Marks the secrets of Milvus's configuration while the text is parsed. No such folder is read.
@@ -35,6 +37,13 @@ pub(crate) fn locate() -> Option<PathBuf> {
 /// The configuration that `EYRIE_CONFIG` names.
 pub(crate) fn read_variable() -> Option<PathBuf> {
     std::env::var_os(VARIABLE).filter(|path| !path.is_empty()).map(PathBuf::from)
+}
+
+/// Makes a backup refuse to create an archive without encryption, unless the user has chosen that. The variable never
+/// ends the encryption of an archive.
+pub(crate) fn for_writer(config: Config) -> Config {
+    let is_chosen = std::env::var_os(ALLOW_UNENCRYPTED).is_some_and(|value| value == "true");
+    Config { requires_choice_of_encryption: !is_chosen, ..config }
 }
 
 /// The file of `--config`, or else the one that [`find`] finds.

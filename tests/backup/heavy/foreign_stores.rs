@@ -144,7 +144,7 @@ fn live_on(product: Product) -> Result<()> {
     snapshot_with(&milvus, SEGMENTS + 3)?;
     milvus.backup_ok("verify --read-data")?;
     for at in [revision, between] {
-        milvus.backup_ok(&format!("forget --at {at}"))?;
+        milvus.backup_ok(&format!("forget --at {at} --yes"))?;
     }
     let mut said = String::new();
     for _ in 0..2 {

@@ -33,6 +33,23 @@ fn heavy_the_buttons_of_the_console_bring_back_the_rows_of_a_real_milvus_and_pla
 }
 
 #[test]
+fn heavy_a_ttl_is_restored_unless_it_would_delete_restored_rows() -> Result<()> {
+    let (machine, milvus) = start_protected_milvus()?;
+    let script = |words: &[&str]| milvus.python("milvus_mistakes.py", words);
+
+    script(&["fleeting", "moths"])?;
+    machine.wait_for_backup()?;
+    script(&["drop", "moths"])?;
+    std::thread::sleep(std::time::Duration::from_secs(21));
+    machine.wait_for_backup()?;
+
+    machine.run("eyrie restore --collection moths --at before-drop; eyrie restore --collection brief --as copy")?;
+    assert_eq!([script(&["count", "moths"])?, script(&["ttl", "moths"])?], ["100", "None"]);
+    assert_eq!(script(&["ttl", "copy"])?, "3600");
+    Ok(())
+}
+
+#[test]
 fn heavy_the_advice_of_history_keeps_the_writes_between_a_release_and_a_drop() -> Result<()> {
     let (machine, milvus) = start_protected_milvus()?;
     let script = |words: &[&str]| milvus.python("milvus_mistakes.py", words);

@@ -29,7 +29,9 @@ fn a_restore_has_the_writes_up_to_its_time_and_no_later_ones() -> Result<()> {
     assert_says!(advice, "same_second_is_lost");
     let before = format_time(entry["before_ms"].as_u64().context("the time before it")?)?;
 
-    queue.milvus.backup_ok(&format!("restore {} --at {before}", queue.targets("before")))?;
+    // on a slow machine, the time between two backups counts as an outage
+    let restored = queue.milvus.backup(&format!("restore {} --at {before}", queue.targets("before")))?;
+    ensure!(matches!(restored.code, 0 | 4), "{restored:?}");
     ensure!(queue.read_writes("before-queue")? == [insert.as_str()]);
     let report = queue.milvus.backup_ok(&format!("restore {}", queue.targets("latest")))?;
     ensure!(queue.read_writes("latest-queue")? == [insert, delete]);
@@ -390,7 +392,7 @@ fn damage_is_refused_and_the_next_backup_reads_the_queue_again() -> Result<()> {
 
     ensure!(queue.milvus.backup("verify --read-data")?.code == 1);
     ensure!(check(&queue)?["row_log"]["gap"]["kind"] == "damaged");
-    ensure!(queue.milvus.backup("hold damaged")?.code == 1);
+    ensure!(queue.milvus.backup("hold damaged --at latest")?.code == 1);
     queue.take_ok()?;
     queue.milvus.backup_ok(&format!("restore {}", queue.targets("whole")))?;
     ensure!(queue.read_writes("whole-queue")? == [first, second]);

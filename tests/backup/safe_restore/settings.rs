@@ -102,6 +102,14 @@ fn the_settings_name_the_targets_of_each_restore() -> Result<()> {
     let server = Moto::start(&machine.path(""), &machine.place, 19900)?;
     machine.environment.extend(server.environment());
 
+    // beside the running original, the restored Milvus is a copy
+    let report = machine.run("eyrie restore --data-dir clone --to-bucket s3://clone; cat clone-settings-*/*")?;
+    for of_production in [eyrie_tests::runbook::ENDPOINT, "--keep-queue", "archive:", "eyrie agent"] {
+        let (_, steps) = report.split_once("Next:").context("the steps")?;
+        ensure!(!steps.contains(of_production), "{of_production}: {report}");
+    }
+    machine.stop()?;
+
     for bucket in ["first", "second"] {
         let report = machine.run(&format!("rm -rf copy; eyrie restore --data-dir copy --to-bucket s3://{bucket}"))?;
         let file =

@@ -97,7 +97,7 @@ fn the_page_has_every_setting() -> Result<()> {
 
 /// A restore writes the backup's configuration with the defaults filled in. This one sets only what is required.
 fn read_defaults() -> Result<Value> {
-    let milvus = SmallMilvus::start()?;
+    let mut milvus = SmallMilvus::start()?;
     milvus.flush(1)?;
     milvus.configure(&format!(
         "replicas: [{{name: far, archive: {}}}]\nretention: {{}}\nlogical: {{config: {}}}",
@@ -106,6 +106,8 @@ fn read_defaults() -> Result<Value> {
     ))?;
     milvus.backup_ok("take")?;
 
+    // a copy beside the original gets no configuration
+    milvus.store.kill9()?;
     let restored = milvus.path("restored");
     milvus.backup_ok(&format!("restore --data-dir {0}/data --to-bucket {0}/bucket", restored.display()))?;
     let file = paths_below(&restored)?.into_iter().find(|file| file.ends_with("eyrie.yaml"));

@@ -21,6 +21,8 @@ use eyrie_tests::store::{Setup, Store, bounded};
 use eyrie_tests::verdict::Verdict;
 use yaml_serde::Value;
 
+/// The user must add this to the examples, or else a key.
+const UNENCRYPTED: &str = "\nallow-unencrypted: true\n";
 /// How long a service may take until it serves.
 const START_LIMIT: Duration = Duration::from_secs(60);
 /// An address of the container that is not its loopback: where a published port arrives.
@@ -260,7 +262,8 @@ fn agent_of_compose() -> Result<()> {
         volumes.push((all.folder("tmpfs", (0, 0), 0o1777)?, path));
     }
     let read_only = service["read_only"].as_bool() == Some(true);
-    let run = Run { command: words(&service["command"]), environment, volumes, read_only, ..Run::default() };
+    let mut run = Run { command: words(&service["command"]), environment, volumes, read_only, ..Run::default() };
+    run.environment.push(("EYRIE_ALLOW_UNENCRYPTED".into(), "true".into()));
     all.exec(&run, "touch /tmp/file")?;
     all.agent_works(&run, &all.path("eyrie-state"))
 }
@@ -285,7 +288,7 @@ fn pod(all: &Surroundings, pod_name: &str, documents: &[Value], spec: &Value) ->
         // A new volume belongs to root, and to the group of the pod.
         let folder = all.folder(&format!("{pod_name}-{name}").replace('/', "-"), (0, group_of_volumes), 0o2775)?;
         if name == "config" {
-            std::fs::write(folder.join("eyrie.yaml"), config.context("a ConfigMap")?)?;
+            std::fs::write(folder.join("eyrie.yaml"), format!("{}{UNENCRYPTED}", config.context("a ConfigMap")?))?;
         }
         if let Some(secret) = volume.map(|volume| &volume["secret"]).filter(|secret| !secret.is_null()) {
             // Kubernetes reads a leading zero as octal.
@@ -430,7 +433,8 @@ fn units() -> Result<()> {
     let config = text("backup/eyrie.yaml")?
         .replace("!env MILVUS_ACCESS_KEY", "!file /run/credentials/eyrie-agent.service/secrets_access")
         .replace("!env MILVUS_SECRET_KEY", "!file /run/credentials/eyrie-agent.service/secrets_secret")
-        .replace("!env ARCHIVE_", "!env AWS_");
+        .replace("!env ARCHIVE_", "!env AWS_")
+        + UNENCRYPTED;
     let credentials = [("eyrie.yaml", &*config), ("secrets_access", "test"), ("secrets_secret", "test")];
     let mut agent = of_unit(&all, "eyrie-agent", "backup/eyrie-agent.service", &credentials)?;
     let keys = ["AWS_ACCESS_KEY", "AWS_SECRET_KEY"].map(|name| (name.to_owned(), "test".to_owned()));

@@ -33,7 +33,9 @@ impl World {
             self.insert(choice)?;
             self.save_checkpoint(0)?;
             self.advance_clock(ROUND_SECS)?;
-            for command in ["take", "verify --read-data", "expire"] {
+            // a promoted replica keeps its history until the user gives it up
+            let expire = if self.has_promoted { "expire --shorten" } else { "expire" };
+            for command in ["take", "verify --read-data", expire] {
                 self.shell.run(&format!("backup {command} --config eyrie.yaml"))?;
             }
         }

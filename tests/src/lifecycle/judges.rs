@@ -123,9 +123,11 @@ impl World {
         let told: BTreeSet<String> = told.into_iter().map(|(kind, _)| kind).collect();
         let open: BTreeSet<String> = alarms.as_array()?.iter().map(|alarm| name(&alarm["state"])).collect();
         let is_urgent = open.iter().any(|kind| !PATIENT.contains(&kind.as_str()));
+        // what was told is in the catalog, and in a local file for the archive's address
+        let has_forgotten = self.damage.has_rebuilt_catalog && self.has_promoted;
         let kind = match is_urgent {
             true if told.is_disjoint(&open) => "a failing verdict is not delivered",
-            false if !told.is_subset(&open) && !open.contains("never_backed_up") => {
+            false if !told.is_subset(&open) && !open.contains("never_backed_up") && !has_forgotten => {
                 "the end of an alarm is not delivered"
             }
             _ => return None,

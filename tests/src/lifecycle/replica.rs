@@ -85,6 +85,7 @@ impl World {
         let promoted = std::mem::replace(&mut self.replica_dir, format!("./replica{}", self.model.next_id()));
         self.storage = Storage::Folder(self.shell.dir.join(promoted.trim_start_matches("./")));
         (self.replica, self.saved_archive) = (Listing::default(), None);
+        self.has_promoted = true;
         self.foreign_files.clear();
         self.write_config()?;
         if choice.is_multiple_of(2) { self.start_agent(choice) } else { self.take() }

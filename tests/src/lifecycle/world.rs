@@ -70,6 +70,8 @@ pub(super) struct World {
     pub(super) storage: Storage,
     /// The folder of the replica, relative to that of the history.
     pub(super) replica_dir: String,
+    /// Whether a replica has become the archive.
+    pub(super) has_promoted: bool,
     pub(super) saved_archive: Option<SavedArchive>,
     /// Which of two machines runs the commands: each has its own state directory.
     pub(super) machine: usize,
@@ -137,6 +139,7 @@ impl World {
             is_receiver_down: false,
             storage,
             replica_dir: "./replica".into(),
+            has_promoted: false,
             saved_archive: None,
             machine: 0,
             agent_ports: ports.agents[0],

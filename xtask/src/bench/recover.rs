@@ -262,7 +262,7 @@ impl Scene {
     fn command(&self, words: &str) -> Command {
         let mut command = Command::new(&self.eyrie);
         command.args(words.split(' ')).current_dir(&self.dir).env_clear();
-        command.env("HOME", &self.dir).env("TMPDIR", &self.dir);
+        command.env("HOME", &self.dir).env("TMPDIR", &self.dir).env("EYRIE_ALLOW_UNENCRYPTED", "true");
         command.envs([("AWS_REGION", "us-east-1"), ("AWS_EC2_METADATA_DISABLED", "true")]);
         command
     }

@@ -371,7 +371,7 @@ impl Bench {
     fn command(&self, program: impl AsRef<Path>) -> Command {
         let mut command = Command::new(program.as_ref());
         command.current_dir(&self.dir).env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
-        command.env("HOME", &self.dir).env("RESTIC_PASSWORD", CREDENTIAL);
+        command.env("HOME", &self.dir).env("RESTIC_PASSWORD", CREDENTIAL).env("EYRIE_ALLOW_UNENCRYPTED", "true");
         command.envs([("AWS_ACCESS_KEY_ID", CREDENTIAL), ("AWS_SECRET_ACCESS_KEY", CREDENTIAL)]);
         command.envs([("AWS_REGION", "us-east-1"), ("AWS_EC2_METADATA_DISABLED", "true")]);
 

@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -10,6 +11,7 @@ use std::time::Duration;
 use axum::Router;
 use eyrie_api::draining_body::drain_when_dropped;
 use eyrie_api::listener::Listener;
+use eyrie_api::sockets::is_client_of_user;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -27,6 +29,20 @@ struct OpenConnection {
     has_requested: Arc<AtomicBool>,
 }
 
+/// The addresses of a request's connection; an extension of each request.
+#[derive(Debug, Clone, Copy)]
+pub struct ConnectionEnds {
+    client: SocketAddr,
+    server: SocketAddr,
+}
+
+impl ConnectionEnds {
+    /// Whether the client is a process of this process's user or of root, on this machine. Blocks.
+    pub fn is_of_own_user(self) -> bool {
+        is_client_of_user(self.client, self.server, rustix::process::geteuid().as_raw())
+    }
+}
+
 /// Serves the routes until the future is dropped.
 pub async fn serve_http(listener: Listener, router: Router) -> Infallible {
     let service = TowerToHyperService::new(router);
@@ -34,14 +50,16 @@ pub async fn serve_http(listener: Listener, router: Router) -> Infallible {
     http.timer(TokioTimer::new()).header_read_timeout(IDLE_LIMIT);
     let open = Mutex::new(VecDeque::new());
 
-    let serve = |stream| {
+    let server = listener.address();
+    let serve = |stream, client| {
         let (keep_open, evicted) = oneshot::channel();
         let has_requested = Arc::new(AtomicBool::new(false));
         let connection = OpenConnection { keep_open, has_requested: has_requested.clone() };
         admit(&mut open.lock().unwrap_or_else(PoisonError::into_inner), connection);
 
         let service = service.clone();
-        let respond = service_fn(move |request| {
+        let respond = service_fn(move |mut request: hyper::Request<_>| {
+            request.extensions_mut().insert(ConnectionEnds { client, server });
             has_requested.store(true, Ordering::Relaxed);
             service.call(drain_when_dropped(request))
         });

@@ -6,7 +6,7 @@ use eyrie_archive::config::{AgentSection, Config, When};
 use eyrie_archive::leases::finish_releases;
 use eyrie_archive::{Archive, progress, state_file, threads};
 use eyrie_basics::UnixMillis;
-use eyrie_capture::maintenance::expire::{CHOOSE_POLICY, ExpiryResult, SettledExpiry, Survey};
+use eyrie_capture::maintenance::expire::{CHOOSE_POLICY, ExpiryResult, SettledExpiry, Survey, describe_kept_policy};
 use eyrie_capture::maintenance::locks;
 use eyrie_capture::maintenance::repair_from::repair_pack_contents;
 use eyrie_capture::maintenance::verify::slices::{Pass, Slice};
@@ -316,6 +316,9 @@ impl JobRun<'_> {
     async fn expire(&self, memory: &mut JobMemory) -> Result<JobReport, AgentError> {
         let reading = self.backup.archive.read_recent_catalog().await?;
         let policy = self.backup.config.policy_for(&reading.catalog);
+        if self.backup.config.would_shorten(&reading.catalog) {
+            self.backup.reporter.warn(describe_kept_policy().on(&self.backup.archive.flags));
+        }
         if policy == Policy::keeping_all() {
             self.backup.reporter.warn(format!(
                 "no point in time expires, because no retention policy was chosen. Next: {CHOOSE_POLICY}"

@@ -57,7 +57,7 @@ pub mod time_left;
 pub use self::backlog::describe_backlog;
 pub use self::backup_id::identify_backup;
 pub use self::bucket::BucketDamage;
-pub use self::connections::serve_http;
+pub use self::connections::{ConnectionEnds, serve_http};
 pub use self::control::{CancelError, JobControl, Jobs, LogLine, RunningJob};
 pub use self::descriptions::describe_schedule;
 pub use self::error::AgentError;

@@ -253,7 +253,7 @@ impl Written {
     /// Writes these leases too. Returns why it does not.
     async fn add(&mut self, archive: &Archive, leases: &[Leased]) -> Option<String> {
         let lease = self.lease.get_or_insert_with(|| ReaderLease::new(&archive.bucket, &ids::random_hex(8)));
-        lease.add(archive, leases).await
+        lease.add(leases).await
     }
 
     async fn add_for_read(&mut self, archive: &Archive, leased: Leased) {

@@ -76,8 +76,8 @@ impl ReaderLease {
         }
     }
 
-    /// Writes these leases too. Returns why it does not: the archive is a replica, or can't be written.
-    pub(crate) async fn add(&mut self, archive: &Archive, leases: &[Leased]) -> Option<String> {
+    /// Writes these leases too. Returns why the archive can't be written.
+    pub(crate) async fn add(&mut self, leases: &[Leased]) -> Option<String> {
         let name_for = |leased: &Leased| match *leased {
             Leased::Point(timeline, revision) => name_of((timeline, revision), &self.nonce),
             Leased::Everything => format!("{OF_EVERYTHING}{}", self.nonce),
@@ -88,9 +88,8 @@ impl ReaderLease {
             return None;
         }
 
-        match tokio::time::timeout(WAIT_LIMIT, self.begin(archive, names)).await {
-            Ok(Ok(true)) => None,
-            Ok(Ok(false)) => Some("a replica is not changed".to_owned()),
+        match tokio::time::timeout(WAIT_LIMIT, self.begin(names)).await {
+            Ok(Ok(())) => None,
             Ok(Err(error)) => Some(error.what()),
             Err(_) => Some("the archive did not respond in time".to_owned()),
         }
@@ -115,16 +114,12 @@ impl ReaderLease {
         let _ = tokio::time::timeout(WAIT_LIMIT, removals).await;
     }
 
-    /// Returns `false` for a replica.
-    async fn begin(&mut self, archive: &Archive, names: BTreeSet<String>) -> Result<bool> {
-        if archive.is_replica().await? {
-            return Ok(false);
-        }
+    async fn begin(&mut self, names: BTreeSet<String>) -> Result<()> {
         self.attempted.extend(names.clone());
         write(&self.bucket, &names).await?;
         lock(&self.names).extend(names);
         if self.renewal.is_some() {
-            return Ok(true);
+            return Ok(());
         }
 
         let bucket = self.bucket.clone();
@@ -132,7 +127,7 @@ impl ReaderLease {
         let renewal = Renewal::start(self.bucket.clone(), self.names.clone(), RENEW_EVERY);
         self.renewal =
             Some(renewal.map_err(|cause| Error::new(ErrorKind::Internal, cause.to_string()).caused_by(cause))?);
-        Ok(true)
+        Ok(())
     }
 }
 
@@ -162,7 +157,7 @@ impl Renewal {
 /// Retention has deleted the point, or the archive can't be read.
 pub async fn hold_for_recovery(archive: &Archive, point: (TimelineId, Revision), reporter: &Reporter) -> Result<()> {
     let mut lease = ReaderLease::new(&archive.bucket, OF_RECOVERY);
-    if let Some(why) = lease.add(archive, &[Leased::Point(point.0, point.1)]).await {
+    if let Some(why) = lease.add(&[Leased::Point(point.0, point.1)]).await {
         report_refusal(&why, reporter);
     }
 

@@ -19,6 +19,8 @@ pub struct ArchiveUse {
     pub has_backups: bool,
     /// Whether an agent or a `tail` writes it.
     pub is_being_written: bool,
+    /// IDs of the collections that the archive had last.
+    pub collections: Vec<i64>,
     /// The archive's public keys.
     pub recipients: Vec<String>,
 }
@@ -32,7 +34,11 @@ pub async fn find_use(bucket: &Bucket) -> Result<Option<ArchiveUse>> {
         Err(error) if error.kind == ErrorKind::NoArchive => return Ok(None),
         reading => reading?.catalog,
     };
+    let last_ids =
+        catalog.timelines().rev().filter_map(|line| Some(line.summary_at(line.newest_revision()?)?.summary.ids));
+    let collections = last_ids.into_iter().find(|ids| !ids.is_empty()).unwrap_or_default();
     Ok(Some(ArchiveUse {
+        collections,
         has_backups: !catalog.fulls().is_empty(),
         is_being_written: is_backup_running(&catalog),
         recipients: catalog.sealed_to().to_vec(),

@@ -65,11 +65,6 @@ pub fn local_time(at: UnixMillis) -> String {
     Local.timestamp_millis_opt(at.0).single().map_or_else(|| at.to_string(), |at| at.format("%F %T %:z").to_string())
 }
 
-/// Converts each time such as `2026-11-22T12:04:05Z` in a text to the local zone, with the same precision.
-pub fn localize_times(text: &str) -> String {
-    convert_times(text, &Local)
-}
-
 impl TypedTime {
     pub(crate) fn parse(text: &str) -> Result<Self, Unclear> {
         Self::parse_at(text, &Local::now())
@@ -175,17 +170,6 @@ fn parse_offset(zone: &str) -> Option<FixedOffset> {
     }
 }
 
-fn convert_times(text: &str, zone: &impl TimeZone) -> String {
-    let convert = |part: &str| {
-        let start = part.rfind('T').filter(|_| part.ends_with('Z'))?.checked_sub(DATE_LEN)?;
-        let (before, time) = part.split_at_checked(start)?;
-        let local = DateTime::parse_from_rfc3339(time).ok()?.with_timezone(zone).fixed_offset();
-        let precision = if time.contains('.') { chrono::SecondsFormat::Millis } else { chrono::SecondsFormat::Secs };
-        Some(format!("{before}{}", local.to_rfc3339_opts(precision, true)))
-    };
-    text.split_inclusive('Z').map(|part| convert(part).unwrap_or_else(|| part.to_owned())).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -238,11 +222,5 @@ mod tests {
         {
             assert_eq!(TypedTime::parse_at(text, &now()), Err(Unclear::UnknownForm), "{text}");
         }
-    }
-
-    #[test]
-    fn times_in_a_text_keep_their_precision_in_another_zone() {
-        let text = convert_times("TZ: 2026-11-22T20:04:05Z to 2026-11-22T12:04:05.000Z.", now().offset());
-        assert_eq!(text, "TZ: 2026-11-23T04:04:05+08:00 to 2026-11-22T20:04:05.000+08:00.");
     }
 }

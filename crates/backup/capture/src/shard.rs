@@ -13,7 +13,7 @@ use crate::limits::PACK_FROM_DEFAULT;
 use crate::maintenance::keys;
 use crate::objects::shards::{self, ShardJob, ShardSummary};
 use crate::snapshot::BackupJob;
-use crate::tail::begin::{check_encryption, check_encryption_of_shards, first_full};
+use crate::tail::begin::{check_encryption, check_encryption_of_new, check_encryption_of_shards, first_full};
 
 impl BackupJob {
     /// Copies the objects of one shard, until `stop` completes. Writes no record: they belong to the archive only after
@@ -54,12 +54,13 @@ impl BackupJob {
         let index =
             if let Some(catalog) = shards::check_archive(&unguarded::open_for_writer(self.bucket(), options)).await? {
                 check_encryption(self, &catalog)?;
+                check_encryption_of_shards(self).await?;
                 keys::check_recipients(self.bucket(), &catalog, &self.seal_to, &self.reporter).await?;
                 read_index(self.bucket(), &catalog).await?
             } else {
+                check_encryption_of_new(self).await?;
                 Index::new()
             };
-        check_encryption_of_shards(self).await?;
         Ok((first_full(self).await?.milvus.kept, index))
     }
 }

@@ -36,6 +36,8 @@ pub const ROWS: &str = "rows/";
 pub const INDEX: &str = "index/";
 /// Prefix of mirrored objects.
 pub const OBJECTS: &str = "objects/";
+/// Prefix of the second copies of holds.
+pub const HOLDS: &str = "holds/";
 /// Prefix of packs.
 pub const PACKS: &str = "packs/";
 

@@ -5,7 +5,9 @@
 
 use std::path::{Path, PathBuf};
 
-use axum::http::{HeaderMap, Method, StatusCode, Uri};
+use axum::http::request::Parts;
+use axum::http::{StatusCode, Uri};
+use eyrie_agent::ConnectionEnds;
 use eyrie_api::sites::{Sites, is_loopback};
 use eyrie_archive::config::Config;
 use eyrie_archive::{Error, ErrorKind, Result, pin};
@@ -33,7 +35,7 @@ pub(crate) enum Role {
 pub(crate) struct Access {
     /// Hashes, so that the time of a comparison says nothing about a token.
     tokens: Vec<(Sha256, Role)>,
-    /// Whether local clients may read without a token.
+    /// Whether this process's user and root may read without a token.
     is_open: bool,
 }
 
@@ -57,13 +59,15 @@ impl Access {
         for (source, role) in [(&admin, Role::Admin), (&section.read_token, Role::Reader)] {
             tokens.extend(source.as_ref().map(hash_of).transpose()?.map(|hash| (hash, role)));
         }
-        // what a password or a private key protects must not become readable for every local user
+        // what a password or a private key protects must not become readable without a secret
         let is_protected =
             config.source.user.is_some() || config.source.cert_file.is_some() || section.identity.is_some();
         Ok((Self { tokens, is_open: is_local && section.read_token.is_none() && !is_protected }, file))
     }
 
-    pub(crate) async fn check(&self, method: &Method, headers: &HeaderMap) -> Result<Role, Problem> {
+    pub(crate) async fn check(&self, request: &Parts) -> Result<Role, Problem> {
+        let Parts { method, headers, extensions, .. } = request;
+        let is_of_own_user = || extensions.get::<ConnectionEnds>().is_some_and(|ends| ends.is_of_own_user());
         let header = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or_default());
         let host = header("host").unwrap_or_default();
         if Sites::SameOrigin.check(&Uri::default(), headers).is_err() {
@@ -79,7 +83,7 @@ impl Access {
         );
         let role = match header("authorization") {
             // another name may be one that a foreign site has pointed to this host
-            None if self.is_open && is_loopback(host) => Role::Reader,
+            None if self.is_open && is_loopback(host) && is_of_own_user() => Role::Reader,
             None => return Err(Problem::new(StatusCode::UNAUTHORIZED, "a token is required", next)),
             Some(value) => {
                 let hash = Sha256::of(value.strip_prefix("Bearer ").unwrap_or_default().as_bytes());

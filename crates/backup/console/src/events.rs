@@ -148,7 +148,7 @@ impl Filter {
 }
 
 fn as_text<S: serde::Serializer>(at: &Option<UnixMillis>, to: S) -> Result<S::Ok, S::Error> {
-    at.map(|at| at.to_string()).serialize(to)
+    at.map(UnixMillis::to_rfc3339_millis).serialize(to)
 }
 
 fn shared<S: serde::Serializer>(name: &Option<Arc<CollectionName>>, to: S) -> Result<S::Ok, S::Error> {

@@ -71,7 +71,7 @@ pub async fn serve(
 
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(IDLE_LIMIT).max_buf_size(BLOCK_LEN);
-    listener.serve(CONNECTIONS_MAX, move |stream| http.serve_connection(TokioIo::new(stream), service.clone())).await
+    listener.serve(CONNECTIONS_MAX, move |stream, _| http.serve_connection(TokioIo::new(stream), service.clone())).await
 }
 
 fn forbidden(rejection: Rejection) -> Response<s3s::Body> {

@@ -9,7 +9,9 @@ const PAIRS: [(&str, &str); 3] = [("birds/1", "eagle"), ("birds/2", "falcon"), (
 
 pub(crate) fn show(terminal: &mut Terminal) -> Result<()> {
     let port = configure_store(terminal)?;
-    let settings = format!("source: {{endpoints: ['127.0.0.1:{port}']}}\narchive: ./archive\nstate: ./state\n");
+    let settings = format!(
+        "source: {{endpoints: ['127.0.0.1:{port}']}}\narchive: ./archive\nallow-unencrypted: true\nstate: ./state\n"
+    );
     std::fs::write(terminal.path("eyrie.yaml"), settings)?;
     let ctl = format!("eyrie ctl --endpoints 127.0.0.1:{port}");
 

@@ -62,7 +62,7 @@ pub(crate) fn run(args: Vec<OsString>) -> Exit {
     let arguments: Arguments = crate::arguments::parse("eyrie agent", args)?;
 
     let file = crate::config::named_or_found(arguments.config.as_ref()).or_refuse(Output::Text)?;
-    let config = crate::config::read(&file).or_refuse(Output::Text)?;
+    let config = crate::config::read(&file).map(crate::config::for_writer).or_refuse(Output::Text)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| refused(format!("cannot start: {error}")))?;
     if arguments.test_notice {

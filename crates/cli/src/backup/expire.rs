@@ -25,6 +25,9 @@ pub(super) struct Expire {
     /// Also show what is kept and why
     #[arg(long)]
     all: bool,
+    /// Apply the configured policy to a promoted replica, although the replica's own policy keeps more
+    #[arg(long)]
+    shorten: bool,
     /// Stop a running backup and take over the archive, instead of letting that backup delete the data
     #[arg(long)]
     take_over: bool,
@@ -37,7 +40,11 @@ impl Expire {
         let (config, archive) = self.settings.archive().or_refuse(Output::Text)?;
         let archive = archive.taking_over(self.take_over);
         let reading = archive.read_catalog().await.or_refuse(Output::Text)?;
-        let policy = config.policy_for(&reading.catalog);
+        let confirmed = config.retention.clone().filter(|_| self.shorten);
+        if confirmed.is_none() && config.would_shorten(&reading.catalog) {
+            eprintln!("Note: {}.", expire::describe_kept_policy().on(self.settings.typed()));
+        }
+        let policy = confirmed.unwrap_or_else(|| config.policy_for(&reading.catalog));
         if self.dry_run {
             let prepared = expire::prepare(&archive, &reading.catalog, &policy).await.or_refuse(Output::Text)?;
             self.print_plan(&prepared);

@@ -1,9 +1,12 @@
 //! `hold` and `release`: keep a point in time under a label, whatever the retention policy says.
 
+use eyrie_archive::config::Config;
+use eyrie_archive::progress::Reporter;
 use eyrie_archive::running_backup::is_backup_running;
-use eyrie_archive::{Error, ErrorKind, Result};
-use eyrie_capture::maintenance::requests;
-use eyrie_capture::take::await_present;
+use eyrie_archive::{Archive, Error, ErrorKind, RequestedPoint, Result};
+use eyrie_capture::maintenance::{hold_files, requests};
+use eyrie_capture::snapshot::BackupJob;
+use eyrie_capture::take::{await_present, take_or_wait};
 use eyrie_catalog::holds::{Held, Label, Released};
 use eyrie_catalog::rows::RowVerdict;
 use eyrie_catalog::{Catalog, PointInTime, RecordBody, Verdict};
@@ -46,13 +49,21 @@ impl Hold {
     pub(super) async fn run(self) -> Result<i32> {
         let PointFlags { settings, moment, output } = &self.point;
         let (config, archive) = settings.archive_with(&moment.identity)?;
-        let mut catalog = archive.read_catalog().await?.catalog;
-        let means_now = moment.at() == PointInTime::Latest && moment.timeline().is_none();
-        if means_now && is_backup_running(&catalog) && !config.source.endpoints.is_empty() && !settings.is_replica() {
-            if let Err(error) = await_present(&config, &archive).await {
-                eprintln!("warning: the hold may be missing the newest writes: {}", error.what());
-            }
-            catalog = archive.read_catalog().await?.catalog;
+        let means_now = moment.requested(moment.at()) == RequestedPoint::default();
+        if means_now && !config.source.endpoints.is_empty() && !settings.is_replica() {
+            refuse_taken(&archive.read_recent_catalog().await?.catalog, self.label)?;
+            catch_up(&config, &archive).await.map_err(|error| {
+                invalid(error.what())
+                    .context("the archive may lack the newest writes")
+                    .advise("correct that, or add --at latest to hold the archive's newest point in time")
+            })?;
+        }
+        let catalog = archive.read_catalog().await?.catalog;
+        if let Some(loss) = catalog.source_loss().filter(|loss| means_now && loss.is_lost_store()) {
+            return Err(invalid(format!("etcd has lost its data: {loss}")).advise(format!(
+                "to hold the point before that, add --timeline {} --at {}. To hold the present, add --at latest",
+                loss.timeline, loss.revision
+            )));
         }
         let verdict = archive.verdict_at(&catalog, moment.at(), moment.timeline()).await?;
 
@@ -70,6 +81,8 @@ impl Hold {
             let cause = format!("the label {} already holds the rows of another time", self.label);
             return Err(Error::new(ErrorKind::Request, cause).advise("choose another label, or release that hold"));
         }
+
+        hold_files::update(&archive).await?;
 
         let Verdict { timeline, revision, .. } = verdict;
         let mut text =
@@ -98,6 +111,7 @@ impl Release {
             return Err(invalid(cause).advise("release the hold in the original archive"));
         }
         requests::record(&archive, vec![RecordBody::Released(Released { label })]).await?;
+        hold_files::update(&archive).await?;
 
         let Held { timeline, revision, .. } = hold.held;
         self.output.print(
@@ -108,6 +122,26 @@ impl Release {
         );
         Ok(DONE)
     }
+}
+
+/// The present is never the point that a label already holds.
+fn refuse_taken(catalog: &Catalog, label: Label) -> Result<()> {
+    let Ok(Held { timeline, revision, .. }) = catalog.required_hold(label) else { return Ok(()) };
+    let cause = format!("the label {label} already holds revision {revision} of timeline {timeline}");
+    Err(invalid(cause).advise("choose another label, or release that hold"))
+}
+
+/// Archives the present, or waits until the running backup has.
+async fn catch_up(config: &Config, archive: &Archive) -> Result<()> {
+    let catalog = archive.read_recent_catalog().await?.catalog;
+    if catalog.replica().is_some() {
+        return Ok(());
+    }
+    if is_backup_running(&catalog) {
+        return await_present(config, archive).await;
+    }
+    let backup = BackupJob::open(config.clone(), Reporter::none()).await?;
+    take_or_wait(&backup, &backup.archive.writer_options(), false, Box::pin(std::future::pending())).await.map(drop)
 }
 
 /// The holds for `list`, as JSON.

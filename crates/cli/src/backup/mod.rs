@@ -17,6 +17,7 @@ mod acknowledge;
 mod caller;
 mod check;
 mod collection;
+mod confirmation;
 mod copy;
 mod cost;
 mod diff;

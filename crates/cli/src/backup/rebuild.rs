@@ -80,7 +80,6 @@ impl Rebuild {
             page += "  whether all objects of a revision were copied: restore with --partial, which lists each missing \
                      object\n";
         }
-        page += if plan.has_checkpoint { "  holds after the last checkpoint\n" } else { "  holds\n" };
         if plan.catalog.has_earlier_keys() {
             page += "  which of the given private keys each file needs: keep all of them\n";
         }
@@ -93,7 +92,7 @@ impl Rebuild {
             return page + "Nothing was changed. To write the catalog, run the same command without --dry-run.\n";
         }
         page + &format!(
-            "Retention deletes the files that the catalog does not list.\nNext: run {}, create the holds again, and \
+            "Retention deletes the files that the catalog does not list.\nNext: run {}, and \
              start the backup. The backup begins a new timeline.\n",
             command!("verify --read-data").quote(self.settings.typed())
         )

@@ -183,6 +183,11 @@ impl Settings {
         self.milvus_root.as_deref()
     }
 
+    /// Whether the user has named an archive, which need not be that of the configuration.
+    pub(super) fn names_archive(&self) -> bool {
+        self.archive.is_some()
+    }
+
     /// Whether the archive is a replica of the configuration.
     pub(super) fn is_replica(&self) -> bool {
         self.replica.is_some()
@@ -354,7 +359,7 @@ impl Settings {
                  remove the replica from `replicas`",
             ));
         }
-        self.with_source()
+        self.with_source().map(crate::config::for_writer)
     }
 }
 

@@ -34,7 +34,7 @@ pub(super) struct Writing {
     /// Continue even if the catalog is damaged
     #[arg(long)]
     accept_damage: bool,
-    /// Continue an encrypted archive without recipients, and write new data unencrypted
+    /// Without recipients, create an unencrypted archive, or write new data unencrypted into an encrypted one
     #[arg(long)]
     allow_unencrypted: bool,
     #[command(flatten)]

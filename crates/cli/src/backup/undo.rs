@@ -1,11 +1,11 @@
 //! `undo`: takes back the writes of a period in a running Milvus.
 
+use super::confirmation::confirm;
 use std::collections::BTreeMap;
-use std::io::IsTerminal;
 use std::path::PathBuf;
 
 use eyrie_archive::config::Config;
-use eyrie_archive::typed_time::{localize_times, parse_end, parse_start};
+use eyrie_archive::typed_time::{parse_end, parse_start};
 use eyrie_archive::{Archive, Error, ErrorKind, Result};
 use eyrie_basics::UnixMillis;
 use eyrie_milvus_formats::undo::Fate;
@@ -16,7 +16,7 @@ use serde_json::json;
 
 use super::settings::Settings;
 use super::whole::renderer;
-use super::{DONE, Exit, FAILED, Output, REFUSED, Stop, invalid};
+use super::{DONE, Exit, FAILED, Output, REFUSED, Stop};
 use crate::output::{is_verbose, out};
 use crate::progress::{self, Progress};
 
@@ -105,12 +105,11 @@ impl Undo {
         if self.dry_run || !prepared.has_work() {
             self.output.print_text("Nothing was changed.\n");
             if let Err(error) = prepared.check_keys() {
-                self.output
-                    .print_text(&format!("Next: {}.\n", localize_times(&error.next_step(self.settings.typed()))));
+                self.output.print_text(&format!("Next: {}.\n", error.next_step(self.settings.typed())));
             }
             return Ok(DONE);
         }
-        prepared.check_keys().and_then(|()| self.confirm()).map_err(refuse)?;
+        prepared.check_keys().and_then(|()| confirm(self.yes, self.output)).map_err(refuse)?;
 
         let changed_before = count_changed_later(&prepared.plan().rows);
         let undone = prepared.run(&Progress::status(self.output).scoped()).await;
@@ -127,7 +126,7 @@ impl Undo {
                         plural(changed, "row")
                     ));
                 }
-                out(&localize_times(&format!("\n{report}")));
+                out(&format!("\n{report}"));
             }
         }
         Ok(DONE)
@@ -160,29 +159,8 @@ impl Undo {
         write_plan(plan, fates.map(|fate| (*fate, prepared.list_keys(*fate).collect::<Vec<_>>())), out);
     }
 
-    /// Ends with an error in the time zone of the plan.
     fn report_error(&self, error: &Error, code: i32) -> Stop {
-        let text = error.explain(self.settings.typed());
-        Stop::new(self.output, if self.output == Output::Json { text } else { localize_times(&text) }, code)
-    }
-
-    fn confirm(&self) -> Result<()> {
-        if self.yes {
-            return Ok(());
-        }
-        let refuse = |cause| Err(invalid(cause).advise("to run this plan, pass --yes"));
-        if self.output == Output::Json {
-            return refuse("the plan needs a confirmation");
-        }
-
-        eprint!("Continue? [y/N] ");
-        let mut typed = String::new();
-        let read = std::io::stdin().read_line(&mut typed);
-        if !std::io::stdin().is_terminal() {
-            eprintln!("{}", printable(typed.trim()));
-        }
-        let is_yes = read.is_ok() && ["y", "yes"].iter().any(|yes| typed.trim().eq_ignore_ascii_case(yes));
-        if is_yes { Ok(()) } else { refuse("the plan was not confirmed") }
+        Stop::new(self.output, error.explain(self.settings.typed()), code)
     }
 }
 
@@ -193,7 +171,7 @@ fn count_changed_later(rows: &BTreeMap<Fate, u64>) -> u64 {
 
 /// Writes the summary of a plan, and then these keys. After more keys than fit on a screen, the summary is repeated.
 fn write_plan<K: ToString>(plan: &UndoPlan, keys: impl Iterator<Item = (Fate, Vec<K>)>, mut write: impl FnMut(&str)) {
-    let summary = localize_times(&plan.to_string());
+    let summary = plan.to_string();
     write(&summary);
 
     let mut key_count = 0;
@@ -250,10 +228,10 @@ mod tests {
 
         write_plan(&plan, std::iter::once((Fate::Restore, vec![7, 8])), |part| text.push_str(part));
 
-        assert!(text.starts_with(&localize_times(&plan.to_string())), "{text}");
+        assert!(text.starts_with(&plan.to_string()), "{text}");
         assert!(text.ends_with(":\n  7\n  8\n"), "{text}");
 
         write_plan(&plan, std::iter::once((Fate::Restore, vec![7; 1000])), |part| text.push_str(part));
-        assert!(text.ends_with(&localize_times(&plan.to_string())), "{text}");
+        assert!(text.ends_with(&plan.to_string()), "{text}");
     }
 }

@@ -1,5 +1,7 @@
 //! Plans, confirms, runs and reports the restore of all of Milvus, for `restore` and `recover`.
 
+use eyrie_archive::readers::{hold_for_recovery, release_for_recovery};
+use eyrie_object_storage::progress::Reporter;
 use std::path::{Path, PathBuf};
 
 use eyrie_archive::config::Config;
@@ -71,6 +73,7 @@ async fn plan_and_run(
     output: Output,
 ) -> Exit {
     let progress = Progress::new("restore", output);
+    let is_shard = request.shard.is_some();
     let shows_plan = request.invocation.shows_plan;
     let mut prepared = prepare(archive, request, clearance, &progress.reporter()).await;
     if let (Ok(prepared), Output::Text) = (&mut prepared, output) {
@@ -91,6 +94,11 @@ async fn plan_and_run(
     confirm(plan).or_refuse(output)?;
     prepared.check_before_writing().await.or_refuse(output)?;
     make_room.await.or_fail(output)?;
+    // the point must outlast this process, until the last command of a restore in shards
+    let point = (plan.timeline, plan.revision);
+    if is_shard {
+        hold_for_recovery(archive, point, &Reporter::none()).await.or_refuse(output)?;
+    }
 
     let progress = Progress::new("restore", output);
     let shown_plan = shows_plan.then(|| plan.clone());
@@ -100,6 +108,9 @@ async fn plan_and_run(
     let restored = prepared.run(&progress.reporter()).await;
     // a success ends the process below
     archive.release_holds().await;
+    if restored.is_ok() && !is_shard {
+        release_for_recovery(archive, point).await;
+    }
     progress.finish();
     match restored {
         Ok(report) => {

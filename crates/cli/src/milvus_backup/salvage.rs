@@ -265,7 +265,7 @@ fn reason(segment: &FoundSegment) -> String {
 }
 
 fn moment(at: u64) -> String {
-    UnixMillis::from_unsigned(HybridTs(at).unix_ms()).to_rfc3339_millis()
+    UnixMillis::from_unsigned(HybridTs(at).unix_ms()).to_local_millis()
 }
 
 fn machine(found: &FoundCollection) -> Value {

@@ -41,7 +41,7 @@ pub struct Listener {
     address: SocketAddr,
     tls: Option<Arc<ServerConfig>>,
     sites: Sites,
-    handshakes: JoinSet<io::Result<Box<dyn Connection>>>,
+    handshakes: JoinSet<io::Result<(Box<dyn Connection>, SocketAddr)>>,
 }
 
 impl Listener {
@@ -88,22 +88,22 @@ impl Listener {
     }
 
     /// Runs a task for each connection, at most `limit` at once. Dropping the future ends them all.
-    pub async fn serve<F>(mut self, limit: usize, serve: impl Fn(Box<dyn Connection>) -> F) -> Infallible
+    pub async fn serve<F>(mut self, limit: usize, serve: impl Fn(Box<dyn Connection>, SocketAddr) -> F) -> Infallible
     where
         F: Future<Output: Send> + Send + 'static,
     {
         let mut connections = JoinSet::new();
         loop {
             tokio::select! {
-                stream = self.accept(), if connections.len() < limit => drop(connections.spawn(serve(stream))),
+                (stream, client) = self.accept(), if connections.len() < limit => drop(connections.spawn(serve(stream, client))),
                 Some(_) = connections.join_next() => {}
             }
         }
     }
 
-    /// The next connection, after the handshake. Can be cancelled without losing one.
+    /// The next connection with the address of its client, after the handshake. Can be cancelled without losing one.
     #[boxed]
-    async fn accept(&mut self) -> Box<dyn Connection> {
+    async fn accept(&mut self) -> (Box<dyn Connection>, SocketAddr) {
         loop {
             let accepted = tokio::select! {
                 accepted = self.socket.accept(), if self.handshakes.len() < HANDSHAKES_MAX => accepted,
@@ -112,14 +112,14 @@ impl Listener {
                     _ => continue,
                 },
             };
-            let Ok((stream, _)) = accepted else {
+            let Ok((stream, client)) = accepted else {
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             };
             let _ = stream.set_nodelay(true);
-            let Some(tls) = &self.tls else { return Box::new(stream) };
+            let Some(tls) = &self.tls else { return (Box::new(stream), client) };
             let handshake = tokio::time::timeout(HANDSHAKE_LIMIT, TlsAcceptor::from(tls.clone()).accept(stream));
-            self.handshakes.spawn(async move { Ok(Box::new(handshake.await??) as Box<dyn Connection>) });
+            self.handshakes.spawn(async move { Ok((Box::new(handshake.await??) as Box<dyn Connection>, client)) });
         }
     }
 }

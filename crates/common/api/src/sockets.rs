@@ -19,12 +19,18 @@ pub struct Socket {
 
 /// All sockets. Blocks.
 pub fn list_sockets() -> Vec<Socket> {
-    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|path| std::fs::read_to_string(path).unwrap_or_default());
+    let tables =
+        ["/proc/self/net/tcp", "/proc/self/net/tcp6"].map(|path| std::fs::read_to_string(path).unwrap_or_default());
     tables.iter().flat_map(|table| table.lines()).filter_map(parse_socket).collect()
 }
 
-/// The user at the client's end of a connection; `None` if that end is closed, or not on this machine. Blocks.
-pub fn find_client_user(client: SocketAddr, server: SocketAddr) -> Option<u32> {
+/// Whether the client of a connection is a process of this user or of root, on this machine. Blocks.
+pub fn is_client_of_user(client: SocketAddr, server: SocketAddr, user: u32) -> bool {
+    find_client_user(client, server).is_some_and(|found| found == user || found == 0)
+}
+
+/// `None` if the client's end is closed, or not on this machine.
+fn find_client_user(client: SocketAddr, server: SocketAddr) -> Option<u32> {
     let [client, server] = [client, server].map(to_canonical);
     let find = || list_sockets().into_iter().find(|one| one.local == client && one.remote == Some(server));
     // The kernel may skip a line of a table that changes while it is read.

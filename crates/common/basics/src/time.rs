@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use chrono::{DateTime, SecondsFormat, Utc};
+use chrono::{DateTime, Local, SecondsFormat, Utc};
 use serde::{Deserialize, Serialize};
 
 /// Wall-clock time of one machine: milliseconds since the Unix epoch. Clocks differ and jump, so it orders nothing.
@@ -73,9 +73,18 @@ impl UnixMillis {
         self.format(|time| time.to_rfc3339_opts(SecondsFormat::Secs, true))
     }
 
-    /// Formats for tables and sentences: `2026-11-22 11:20:15 UTC`.
+    /// Formats in the local zone, as a flag of a command: `2026-11-22T12:20:15.000+01:00`.
+    pub fn to_local_millis(self) -> String {
+        self.to_local(SecondsFormat::Millis)
+    }
+
+    /// Formats in the local zone, for tables and sentences: `2026-11-22 12:20:15 +01:00`, or `2026-11-22 11:20:15 UTC`.
     pub fn to_readable(self) -> String {
-        self.format(|time| time.format("%Y-%m-%d %H:%M:%S UTC").to_string())
+        self.format(|time| time.with_timezone(&Local).format("%F %T %:z").to_string().replace("+00:00", "UTC"))
+    }
+
+    fn to_local(self, precision: SecondsFormat) -> String {
+        self.format(|time| time.with_timezone(&Local).to_rfc3339_opts(precision, true))
     }
 
     fn format(self, format: impl FnOnce(DateTime<Utc>) -> String) -> String {
@@ -83,10 +92,11 @@ impl UnixMillis {
     }
 }
 
-/// Formats as `2026-11-22T11:20:15.123Z`, or without the milliseconds if they are zero.
+/// Formats as `2026-11-22T12:20:15.123+01:00`, or without the milliseconds if they are zero. The zone is the local one,
+/// because a time that a user types without its zone is local too.
 impl fmt::Display for UnixMillis {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&if self.0 % 1000 == 0 { self.to_rfc3339_secs() } else { self.to_rfc3339_millis() })
+        f.write_str(&self.to_local(if self.0 % 1000 == 0 { SecondsFormat::Secs } else { SecondsFormat::Millis }))
     }
 }
 

@@ -57,7 +57,8 @@ impl Release {
     pub(crate) const V2_3: Release = Release::new(2, 3);
     pub(crate) const V2_4: Release = Release::new(2, 4);
     pub(crate) const V2_5: Release = Release::new(2, 5);
-    pub(crate) const V2_6: Release = Release::new(2, 6);
+    /// From this line on, queries hide expired rows.
+    pub const V2_6: Release = Release::new(2, 6);
     pub(crate) const V3_0: Release = Release::new(3, 0);
 
     /// The supported range of releases, for messages.

@@ -64,7 +64,9 @@ pub async fn run_checks(config: &Config, checks: Checks) -> Result<Findings> {
         counted => counted
             .map_err(|error| error.context("Milvus's etcd cannot be read").advise(advise_on_etcd(is_embedded)))?,
     };
-    findings.collections = counted.unwrap_or(0);
+    findings.collections = counted.as_ref().map_or(0, Census::count);
+    findings.has_archived_collection =
+        counted.iter().flat_map(Census::collections).any(|(id, _)| findings.archived_ids.contains(&id.0));
     // After a loss, Milvus's parts may be missing, and the agent is installed for the recovery.
     if findings.has_backups && findings.collections == 0 {
         return Ok(findings);
@@ -214,12 +216,13 @@ async fn read_archive(archive: &Bucket, findings: &mut Findings) -> Result<bool>
         findings.has_backups = found.has_backups;
         findings.is_being_written = found.is_being_written;
         findings.recipients = found.recipients;
+        findings.archived_ids = found.collections;
     }
     Ok(false)
 }
 
 /// `None` if no Milvus has ever run at this root path.
-async fn count_collections(config: &Config, Roots { root, meta, .. }: &Roots) -> Result<Option<u64>> {
+async fn count_collections(config: &Config, Roots { root, meta, .. }: &Roots) -> Result<Option<Census>> {
     let source = Source::connect(&config.source()?).await?;
     source.fit_members().await?;
     let mut census = Census::default();
@@ -232,7 +235,7 @@ async fn count_collections(config: &Config, Roots { root, meta, .. }: &Roots) ->
         });
         read.await?;
     }
-    Ok(has_keys.then(|| census.count()))
+    Ok(has_keys.then_some(census))
 }
 
 /// Since 2.6.14, Milvus writes this key at its first start, and when its queue is switched.

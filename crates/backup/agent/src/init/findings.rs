@@ -32,6 +32,12 @@ pub struct Findings {
     pub is_created: bool,
     pub has_backups: bool,
     pub is_being_written: bool,
+    /// IDs of the collections that the archive had last.
+    #[serde(default)]
+    pub archived_ids: Vec<i64>,
+    /// Whether Milvus has one of them.
+    #[serde(default)]
+    pub has_archived_collection: bool,
     /// The archive's current recipients.
     pub recipients: Vec<String>,
     /// How long the broker lets the agent be away, unless a warning says that.

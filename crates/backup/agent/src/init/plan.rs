@@ -50,6 +50,12 @@ pub fn decide(situation: &Situation, findings: &Findings) -> Result<Plan> {
              add --continue-archive",
         ));
     }
+    if findings.collections > 0 && !findings.archived_ids.is_empty() && !findings.has_archived_collection {
+        return Err(invalid(
+            format!("{} has the backups of another Milvus: this one has none of their collections", findings.archive),
+            "pass another --archive, so that those backups do not expire",
+        ));
+    }
     if findings.has_backups && !situation.is_confirmed {
         return Err(invalid(
             format!("{} already has backups, and no agent of this Milvus is writing to it", findings.archive),
@@ -73,6 +79,15 @@ mod tests {
 
     fn backups(collections: u64, is_being_written: bool) -> Findings {
         Findings { has_backups: true, collections, is_being_written, ..Findings::default() }
+    }
+
+    #[test]
+    fn no_confirmation_continues_the_archive_of_another_milvus() {
+        let confirmed = Situation { is_confirmed: true, ..situation(AgentState::Absent) };
+        for has_archived_collection in [false, true] {
+            let findings = Findings { archived_ids: vec![7], has_archived_collection, ..backups(1, false) };
+            assert_eq!(decide(&confirmed, &findings).is_ok(), has_archived_collection);
+        }
     }
 
     #[test]

@@ -24,7 +24,7 @@ use super::live::{
 };
 use super::point::{CheckedPlan, RecoveredPoint};
 use super::signs_of_life::{find_follower, find_listener};
-use super::verify::{Expected, await_backup, check_collections};
+use super::verify::{Expected, await_backup, await_revision, check_collections};
 use super::worker::{Worker, invalid, to_failure};
 use crate::error::AgentError;
 
@@ -48,12 +48,17 @@ impl Worker {
         }
 
         let setback = if point.is_beside { None } else { find_setback(store.as_ref().ok(), state) };
+        let revision = store.as_ref().map(LiveStore::revision).unwrap_or_default();
         let mut live = match store {
             Ok(store) => Ok(self.examine_live(&store, state, point).await?),
             Err(error) => Err(format!("{}: {}", self.config.source.endpoints.join(","), error.cause)),
         };
         if let Ok(live) = &mut live {
-            live.is_archived &= setback.as_ref().is_none_or(|loss| loss.timeline != state.current.0);
+            let is_followed = setback.as_ref().is_none_or(|loss| loss.timeline != state.current.0);
+            live.is_archived &= is_followed;
+            live.would_lose_other_keys = !live.other_keys.is_empty()
+                && !point.is_rehearsal
+                && (point.is_beside || !is_followed || !await_revision(&self.config, revision, ARCHIVED_WITHIN).await);
         }
 
         let is_needed =

@@ -21,7 +21,7 @@ use eyrie_object_storage::progress::Reporter;
 use eyrie_restore::heal::{self, HealReport, HealRequest, PreparedHeal};
 use eyrie_restore::limits::BUMP_REVISION;
 use eyrie_restore::live::{self, BucketReport};
-use eyrie_restore::whole::Shard;
+use eyrie_restore::whole::{KeyOwners, Shard};
 use eyrie_source::etcd::Source;
 use eyrie_source::milvus_bucket::{MilvusBucket, ROOT_DEFAULT};
 use eyrie_source::queue::{has_checkpoints, locate_queue};
@@ -33,15 +33,13 @@ use super::verify::Expected;
 use crate::assessment::{Advisor, assess_without_age, describe};
 use crate::limits::{RECOVERY_LOSS_MS, RECOVERY_POLL, RECOVERY_STORE_LIMIT};
 
-/// The prefixes of Eyrie's own keys, and of those that Woodpecker has outside of Milvus's root path.
-const NOT_OTHER_PROGRAMS: [&str; 2] = ["__eyrie", "woodpecker"];
-
 /// The keys of the running store.
 #[derive(Debug)]
 pub(super) struct LiveStore {
     keys: KeySpace,
-    /// The root paths of all instances of Milvus.
+    /// The root paths of the instance that was asked for, and of the others that are running.
     pub roots: Vec<String>,
+    owners: KeyOwners,
     /// The instance that was asked for, if the store has it.
     layout: Option<Layout>,
 }
@@ -77,9 +75,10 @@ impl LiveStore {
     pub(super) async fn read(config: &Config, root: &str) -> Result<Self> {
         let keys = connect(config).await?.read_key_space().await?;
         let layouts = Layout::detect(keys.iter());
-        let roots = layouts.iter().map(|layout| layout.roots.root.clone()).collect();
-        let layout = layouts.into_iter().find(|layout| layout.roots.root == root);
-        Ok(Self { keys, roots, layout })
+        let counts = |layout: &&Layout| layout.roots.root == root || has_session(layout);
+        let roots = layouts.iter().filter(counts).map(|layout| layout.roots.root.clone()).collect();
+        let layout = layouts.iter().find(|layout| layout.roots.root == root).cloned();
+        Ok(Self { keys, roots, owners: KeyOwners::new(layouts, &[root]), layout })
     }
 
     /// The revision of the keys.
@@ -90,18 +89,10 @@ impl LiveStore {
     /// The keys of other programs, counted by the first part of their names. On an emptied store, only the
     /// configured `own_root` tells Milvus's first keys from those of others.
     pub(super) fn count_other_keys(&self, own_root: &str) -> BTreeMap<String, u64> {
-        let is_below = |key: &str, root: &str| key.strip_prefix(root).is_some_and(|rest| rest.starts_with('/'));
         let mut counts = BTreeMap::new();
-        for (key, _) in self.keys.iter() {
+        for (key, _) in self.keys.iter().filter(|(key, _)| self.owners.is_of_neighbor(key)) {
             let key = String::from_utf8_lossy(key);
-            if !self
-                .roots
-                .iter()
-                .map(String::as_str)
-                .chain([own_root])
-                .chain(NOT_OTHER_PROGRAMS)
-                .any(|root| is_below(&key, root))
-            {
+            if self.layout.is_some() || !key.strip_prefix(own_root).is_some_and(|rest| rest.starts_with('/')) {
                 let end = key.match_indices('/').find(|(at, _)| *at > 0).map_or(key.len(), |(at, _)| at + 1);
                 *counts.entry(key[..end].to_owned()).or_default() += 1;
             }
@@ -111,7 +102,7 @@ impl LiveStore {
 
     /// Whether a process of Milvus has a session.
     pub(super) fn is_milvus_running(&self) -> bool {
-        self.layout.as_ref().is_some_and(|layout| layout.classes.contains_key(Key::Session(String::new()).class()))
+        self.layout.as_ref().is_some_and(has_session)
     }
 
     /// The time that Milvus has saved last, as it is stored.
@@ -230,6 +221,10 @@ pub(super) async fn check_bucket(config: &Config) -> Result<Option<BucketReport>
 /// See [`ArchiveState::last_used`].
 pub(super) fn find_last_used(catalog: &Catalog) -> &Timeline {
     catalog.timelines().rev().find(|line| was_used(line)).unwrap_or_else(|| catalog.current())
+}
+
+fn has_session(layout: &Layout) -> bool {
+    layout.classes.contains_key(Key::Session(String::new()).class())
 }
 
 fn was_used(line: &Timeline) -> bool {

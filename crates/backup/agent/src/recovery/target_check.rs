@@ -3,13 +3,19 @@
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::config::{Config, MilvusSection};
+use eyrie_archive::running_backup::is_backup_running;
 use eyrie_archive::setup::normalize_endpoint;
 use eyrie_archive::{Archive, Error, Result};
+use eyrie_catalog::UnixMillis;
 use eyrie_object_storage::bucket::BucketUrl;
+use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_restore::whole::{Clearance, Invocation, ObjectMode, OldQueueUse, QueueTarget, Request};
 
-use super::signs_of_life::{check_store_is_reached_or_lost, unless_plan_explains};
+use super::signs_of_life::{check_store_is_reached_or_lost, find_listener, unless_plan_explains};
+
+/// A running backup notes its contact with the store more often than this.
+const FOLLOWED_WITHIN_MS: u64 = 120_000;
 
 /// Whose bucket the target of a restore is.
 enum TargetBucket {
@@ -40,7 +46,7 @@ pub async fn check_target(
         None => {
             let endpoints = match identify_bucket(archive, request).await? {
                 TargetBucket::OfMilvus { endpoints } => endpoints,
-                TargetBucket::Other => return Ok(Clearance::Checked),
+                TargetBucket::Other => return Ok(look_for_original(config, archive, request).await),
                 TargetBucket::Unknown(cause) => return Ok(Clearance::SettingsUnread(cause)),
             };
             if config.source.endpoints.is_empty() {
@@ -50,9 +56,36 @@ pub async fn check_target(
         }
     };
     if !is_in_place {
-        return Ok(Clearance::Checked);
+        return Ok(look_for_original(config, archive, request).await);
     }
     check_store_is_reached_or_lost(&config, archive, request, is_dry_run, reporter).await
+}
+
+/// A Milvus with a new bucket is a copy if the store of the original responds, or if its backup runs.
+#[boxed(?Send)]
+async fn look_for_original(mut config: Config, archive: &Archive, request: &Request) -> Clearance {
+    let gets_new_bucket = matches!(request.objects, ObjectMode::Restore(_)) && request.metadata.is_some();
+    if !gets_new_bucket || request.changes.is_none() {
+        return Clearance::Checked;
+    }
+    // the plan reports what cannot be read
+    let Ok(reading) = archive.read_recent_catalog().await else { return Clearance::Checked };
+    if config.source.endpoints.is_empty()
+        && let Ok(Some(archived)) = archive.read_newest_config(&reading.catalog).await
+    {
+        config.source.endpoints = archived.source.endpoints;
+    }
+    let catalog = &reading.catalog;
+    let is_followed =
+        catalog.current().seen.is_some_and(|seen| UnixMillis::now().since(seen.at_ms) < FOLLOWED_WITHIN_MS);
+    let is_followed_elsewhere = is_followed && is_backup_running(catalog) && !ids::is_of_this_system(catalog.writer());
+    let does_run = is_followed_elsewhere || find_listener(&config).await.is_some();
+    // a store that has lost its data is about to be replaced
+    if does_run && !catalog.source_loss().is_some_and(|loss| loss.is_lost_store()) {
+        Clearance::BesideOriginal
+    } else {
+        Clearance::Checked
+    }
 }
 
 /// Whether the restored Milvus would use the bucket or the queue of the archived one, or objects in that bucket may be

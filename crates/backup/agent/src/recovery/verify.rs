@@ -230,6 +230,16 @@ pub(super) async fn await_backup(
     retry(&Cell::new(Instant::now()), limit, check).await
 }
 
+/// Waits until the archive has the keys of a revision. Returns whether it does.
+#[boxed(?Send)]
+pub(super) async fn await_revision(config: &Config, revision: Revision, limit: Duration) -> bool {
+    let check = async || {
+        let newest = read_catalog(config).await.map_err(AgentError::Unreadable)?.current().newest_revision();
+        if newest >= Some(revision) { Ok(()) } else { Err(AgentError::Unfinished(String::new())) }
+    };
+    retry(&Cell::new(Instant::now()), limit, check).await.is_ok()
+}
+
 /// Makes Milvus flush every collection, and waits until the archive has all earlier writes.
 ///
 /// # Errors

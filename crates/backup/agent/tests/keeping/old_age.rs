@@ -225,6 +225,7 @@ async fn a_rebuild_selects_the_longest_log_and_has_rows_up_to_the_checkpoint() {
     // the snapshot of revision 370 is one of a replaced source
     segments[35].ends.push((Revision(370), Sha256::of(b"other changes")));
     let remains = Remains {
+        holds: Vec::new(),
         keys: Vec::new(),
         archive: lost.archive().clone(),
         last_record: lost.head().seq,

@@ -34,7 +34,7 @@ append-only: false          # true: the backup deletes nothing
 
 recipients:                 # public keys; without any, the archive is not encrypted
   - age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p
-allow-unencrypted: false    # true: continue an encrypted archive without recipients
+allow-unencrypted: false    # true: create or continue an archive without recipients
 
 tail:                       # the change log
   segment-bytes: 4194304    # a change-log segment is closed at this size

@@ -49,9 +49,15 @@ pub struct Config {
     /// Public keys (`age1…`) to encrypt to. Empty: no encryption.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recipients: Vec<String>,
-    /// Allows a backup without recipients to continue an encrypted archive.
+    /// Allows a backup without recipients to create an archive, or to continue an encrypted one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_unencrypted: bool,
+    /// Whether `archive` and `retention` are those of an entry in `replicas`.
+    #[serde(skip)]
+    pub is_of_replica: bool,
+    /// Whether a new archive needs recipients or `allow_unencrypted`. Every command of the user sets it.
+    #[serde(skip)]
+    pub requires_choice_of_encryption: bool,
     /// Size and age limits of the change log.
     #[serde(default)]
     pub tail: TailSection,
@@ -177,14 +183,32 @@ impl Config {
     }
 
     fn parse_with(text: &str, describe: fn(&eyrie_text::yaml::Error) -> String) -> Result<Self> {
-        let config: Self = eyrie_text::yaml::parse(text).map_err(|error| invalid(with_nearest(&describe(&error))))?;
+        let mut config: Self =
+            eyrie_text::yaml::parse(text).map_err(|error| invalid(with_nearest(&describe(&error))))?;
+        config.complete_policies_of_replicas(text);
         config.check()?;
         Ok(config)
     }
 
     /// The retention policy for an archive with this catalog.
     pub fn policy_for(&self, catalog: &Catalog) -> Policy {
-        self.retention.as_ref().or(catalog.retention()).cloned().unwrap_or_else(Policy::keeping_all)
+        match (&self.retention, self.find_longer_policy(catalog)) {
+            (Some(configured), Some(mut longer)) => {
+                longer.raise_to(configured, |_| true);
+                longer
+            }
+            (configured, _) => configured.as_ref().or(catalog.retention()).cloned().unwrap_or_else(Policy::keeping_all),
+        }
+    }
+
+    /// Whether the configured policy waits for a confirmation, because it would delete history that a replica kept.
+    pub fn would_shorten(&self, catalog: &Catalog) -> bool {
+        self.find_longer_policy(catalog).is_some()
+    }
+
+    fn find_longer_policy(&self, catalog: &Catalog) -> Option<Policy> {
+        let configured = self.retention.as_ref().filter(|_| !self.is_of_replica)?;
+        catalog.policy_of_replica().filter(|stored| !configured.covers(stored))
     }
 
     /// Whether a large loss at the source counts until it is acknowledged.

@@ -15,7 +15,7 @@ pub struct ReplicaSection {
     pub name: String,
     /// The replica's bucket.
     pub archive: BucketConfig,
-    /// The replica's retention policy; default: the policy of the archive.
+    /// The replica's retention policy; default: the policy of the archive. An omitted key keeps what the archive's policy keeps.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<Policy>,
     /// The agent deletes nothing in the replica. Run `expire --replica` with separate credentials to delete.
@@ -61,6 +61,7 @@ impl Config {
             archive: replica.archive.clone(),
             append_only: replica.append_only,
             retention,
+            is_of_replica: true,
             replicas: Vec::new(),
             ..self.clone()
         }
@@ -104,6 +105,16 @@ impl Config {
         }
     }
 
+    /// A key that the policy of a replica omits in this text keeps at least what the archive keeps.
+    pub(super) fn complete_policies_of_replicas(&mut self, text: &str) {
+        let Some(of_archive) = self.retention.as_ref().filter(|_| !self.replicas.is_empty()) else { return };
+        let written: yaml_serde::Value = yaml_serde::from_str(text).unwrap_or_default();
+        for (at, replica) in self.replicas.iter_mut().enumerate() {
+            let is_omitted = |key: &str| written["replicas"][at]["retention"][key].is_null();
+            replica.retention.iter_mut().for_each(|policy| policy.raise_to(of_archive, is_omitted));
+        }
+    }
+
     pub(super) fn check_replicas(&self) -> Result<()> {
         for (at, replica) in self.replicas.iter().enumerate() {
             self.check_replica(replica, &self.replicas[..at])
@@ -133,5 +144,23 @@ impl Config {
             return Err(invalid("`max-lag` must be longer than `every`"));
         }
         Ok(replica.retention.iter().try_for_each(Policy::check)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_policy_of_a_replica_keeps_what_the_archive_keeps_unless_it_says_otherwise() {
+        let config = Config::parse(
+            "source: {endpoints: [a]}\narchive: /a\nretention: {tail: 30d, keep-last: 9, fulls: [{every: 7d, keep: 365d}]}\n\
+             replicas: [{name: b, archive: /b, retention: {min-age: 2d}}, {name: c, archive: /c, retention: {tail: 1d}}]",
+        );
+        let config = config.unwrap();
+        let [archive, b, c] = [&config.retention, &config.replicas[0].retention, &config.replicas[1].retention]
+            .map(|policy| policy.as_ref().unwrap());
+        assert!(b.covers(archive) && b.covers(&Policy::default()));
+        assert_eq!((c.tail.to_string().as_str(), c.keep_last), ("1d", 9));
     }
 }

@@ -155,6 +155,7 @@ impl CollectionWarning {
             | Self::KeysInSeveralPartitions(_)
             | Self::Unflushed(_)
             | Self::Unread
+            | Self::TtlLeftOut { outlived: None, .. }
             | Self::Unconvertible(_)
             | Self::LaterSchema { .. } => Differs,
 
@@ -170,6 +171,8 @@ impl CollectionWarning {
             | Self::Expires(_)
             | Self::ExpiresByField(_)
             | Self::OlderRowsLeftOut(_)
+            // No row is lost.
+            | Self::TtlLeftOut { outlived: Some(_), .. }
             // Zilliz's program fails on such an export.
             | Self::LacksTermVectors
             | Self::NeedsConversion => Harmless,

@@ -204,6 +204,8 @@ pub enum CollectionWarning {
     SnapshotRestoreUnfinished,
     /// The collection's rows expire after so many milliseconds.
     Expires(u64),
+    /// So many rows have outlived the collection's TTL since the point in time, which is therefore not restored. `None`: the rows cannot be read.
+    TtlLeftOut { ttl_ms: u64, outlived: Option<u64> },
     /// The collection's rows expire at the times in this field.
     ExpiresByField(String),
     /// So many rows are left out, because their partition has a newer row with their primary key.

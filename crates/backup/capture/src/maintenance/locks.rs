@@ -21,10 +21,11 @@ use serde::Serialize;
 /// The last complete pass.
 const LAST_PASS: &str = "locks/extended.json";
 /// All folders but the transient ones. A restore needs each of the small ones, so they come first.
-const FOLDERS: [&str; 10] = [
+const FOLDERS: [&str; 11] = [
     names::CHECKPOINT,
     "keys/",
     "holes/",
+    names::HOLDS,
     names::INDEX,
     names::FULL,
     names::CATALOG,
@@ -54,7 +55,13 @@ pub async fn read_last_pass(archive: &Archive, lock: ObjectLock) -> Result<Optio
         Err(error) if error.kind == storage::ErrorKind::Damaged => return Ok(None),
         file => file?.unwrap_or_default(),
     };
-    Ok(serde_json::from_slice(&file).ok().filter(|last| begin_pass(bucket, lock).continues(last)))
+    let Some(last) = serde_json::from_slice(&file).ok().filter(|last| begin_pass(bucket, lock).continues(last)) else {
+        return Ok(None);
+    };
+    // Whoever can write to the archive can forge a pass, so the oldest file must have the lock that it claims.
+    let is_forged =
+        bucket.lacks_lock_until(names::record(eyrie_catalog::Seq::FIRST).as_str(), last.locked_until()).await?;
+    Ok((!is_forged).then_some(last))
 }
 
 /// Reads whether the newest files of an archive are locked. Writes nothing.

@@ -14,6 +14,7 @@
 pub mod cost;
 pub mod expire;
 pub mod forget;
+pub mod hold_files;
 mod index_changes;
 pub mod keys;
 pub mod locks;

@@ -78,13 +78,13 @@ pub async fn index(archive: &Archive, from: Option<&Bucket>, reporter: &Reporter
 /// The catalog's recipients are used for new copies, and whoever can write to the bucket can change them.
 fn check_recipients(of_catalog: &[String], configured: &[String]) -> Result<()> {
     let is_configured = !of_catalog.is_empty() && of_catalog.iter().all(|key| configured.contains(key));
-    if configured.is_empty() || is_configured {
+    if configured.is_empty() && of_catalog.is_empty() || is_configured {
         return Ok(());
     }
     let cause = "no object was repaired, because the recipients in the archive's catalog differ from those in the \
          configuration";
     Err(Error::new(ErrorKind::Config, cause).advise(advice!(
-        "compare them with `{}`. If the configuration is correct, take a backup to record the configured recipients. \
+        "compare them with `{}`. Set `recipients`, or if that setting is correct, take a backup to record it. \
          Then repeat the repair",
         command!("keys list")
     )))
@@ -164,7 +164,7 @@ mod tests {
     #[test]
     fn objects_are_repaired_only_for_configured_recipients() {
         let keys = |text: &str| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
-        let cases = [("a", "a b", true), ("a", "", true), ("", "", true), ("a x", "a", false), ("", "a", false)];
+        let cases = [("a", "a b", true), ("a", "", false), ("", "", true), ("a x", "a", false), ("", "a", false)];
         for (of_catalog, configured, is_allowed) in cases {
             assert_eq!(check_recipients(&keys(of_catalog), &keys(configured)).is_ok(), is_allowed, "{of_catalog}");
         }

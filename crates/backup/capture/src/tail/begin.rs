@@ -56,7 +56,7 @@ impl<'a> Run<'a> {
             }
             Err(error) if error.kind == ErrorKind::NoArchive && !options.must_exist => {
                 traces::check_unused(backup.bucket(), false).await?;
-                check_encryption_of_shards(backup).await?;
+                check_encryption_of_new(backup).await?;
                 Self::with_full(backup, until, options).await
             }
             Err(error) => Err(error),
@@ -430,6 +430,21 @@ pub(crate) async fn check_encryption_of_shards(backup: &BackupJob) -> Result<()>
         return Ok(());
     }
     shards::check_encryption(backup.bucket(), &backup.seal_to).await
+}
+
+/// Like `check_encryption`, for a new archive.
+pub(crate) async fn check_encryption_of_new(backup: &BackupJob) -> Result<()> {
+    check_encryption_of_shards(backup).await?;
+    if backup.seal_to.is_empty() && backup.config.requires_choice_of_encryption && !backup.config.allow_unencrypted {
+        let cause = "no recipients are set, so everybody who can read the new archive could read all data";
+        return Err(Error::new(ErrorKind::Config, cause).advise(concat!(
+            "run `",
+            eyrie_text::command_name!("keygen"),
+            " eyrie-backup.key`, and put the public key into `recipients` or --recipient. For an archive without \
+             encryption, set `allow-unencrypted: true`, or pass --allow-unencrypted"
+        )));
+    }
+    Ok(())
 }
 
 /// Takes the first full snapshot of a timeline. Detects wrong settings before anything is written.

@@ -304,6 +304,7 @@ impl Run<'_> {
         expired: Option<Expired>,
     ) -> Result<Vec<Sweep>> {
         self.writer.store_policy(&survey.policy).await?;
+        crate::maintenance::hold_files::reconcile(self.writer.bucket(), self.writer.catalog()).await?;
         if let Some(expired) = expired {
             expire::record_expired(&mut self.writer, expired).await?;
             if let Some(mirror) = &mut self.mirror {

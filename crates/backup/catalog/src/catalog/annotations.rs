@@ -188,7 +188,7 @@ impl Catalog {
         state.accepts_shared_place = false;
         state.oversight = super::oversight::Oversight::default();
         state.drills.iter_mut().for_each(|drill| drill.what.scope = None);
-        (state.traffic, state.retention) = (None, None);
+        (state.traffic, state.retention, state.has_policy_of_replica) = (None, None, false);
         state.unload_history();
         state.damaged.retain(|path, _| !super::is_history_file(path));
         for line in state.timelines.values_mut() {

@@ -63,6 +63,7 @@ impl Catalog {
             traffic: None,
             replica: None,
             retention: None,
+            has_policy_of_replica: false,
             is_all_held: false,
             names: BTreeSet::new(),
             stranded: Vec::new(),
@@ -103,6 +104,9 @@ impl Catalog {
                 self.line().is_resumed |= is_other;
                 self.writer = record.writer.clone();
                 self.fence = took.fence;
+                let keeps_as_much =
+                    |new: &crate::retention::Policy| self.retention.as_ref().is_some_and(|old| new.covers(old));
+                self.has_policy_of_replica &= took.retention.as_ref().is_none_or(keeps_as_much);
                 self.retention = took.retention.clone().or(self.retention.take());
                 self.change_recipients(seq, &took.sealed_to);
             }

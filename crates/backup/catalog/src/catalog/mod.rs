@@ -131,6 +131,9 @@ pub struct Catalog {
     /// The retention policy that was last chosen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) retention: Option<Policy>,
+    /// Whether that policy is from the time as a replica, and no shorter one was stored since the promotion.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_policy_of_replica: bool,
     /// Whether a running command holds everything. Only set for plans.
     #[serde(skip)]
     pub(crate) is_all_held: bool,
@@ -447,6 +450,14 @@ impl Catalog {
     pub fn sealed_to(&self) -> &[String] {
         &self.sealed_to
     }
+
+    /// What a replica keeps, also after its promotion, until a shorter policy is stored. The configuration may still have
+    /// the policy of the lost archive.
+    pub fn policy_of_replica(&self) -> Option<Policy> {
+        let is_replica = self.has_policy_of_replica || self.replica.as_ref().is_some_and(|own| own.promoted.is_none());
+        is_replica.then(|| self.retention.clone().unwrap_or_else(Policy::keeping_all))
+    }
+
     /// The retention policy that was last chosen for the archive.
     pub fn retention(&self) -> Option<&Policy> {
         self.retention.as_ref()

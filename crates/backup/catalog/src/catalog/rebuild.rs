@@ -40,6 +40,8 @@ pub struct Remains {
     pub row_files: BTreeSet<StoredPath>,
     /// The state in the newest intact checkpoint file. It gives sources, holds and row logs.
     pub checkpoint: Option<Catalog>,
+    /// The second copies of holds, oldest first.
+    pub holds: Vec<crate::holds::Hold>,
 }
 
 /// A segment, as its file describes it.
@@ -89,6 +91,7 @@ impl Catalog {
         if let Some(earlier) = &remains.checkpoint {
             catalog.holds.clone_from(&earlier.holds);
         }
+        catalog.holds.extend(remains.holds.iter().map(|hold| (hold.held.label, *hold)));
 
         catalog.head = Link { seq: builder.next_seq(), sha256: Sha256::of(REBUILT.as_bytes()) };
         catalog.records_from = catalog.head.seq.next();

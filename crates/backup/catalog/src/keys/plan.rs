@@ -91,8 +91,8 @@ impl Catalog {
         }
     }
 
-    /// A key that stays a recipient is given away only if no other key opens its files. All others are, since the
-    /// catalog may not know every period.
+    /// A key that stays a recipient is given away only if no other key opens its files. All other keys of this archive are.
+    /// A key that the archive does not name may belong to another, so it is given away only if files have an unknown key.
     fn select_ring_keys(
         &self,
         keys: &KeyState,
@@ -101,7 +101,9 @@ impl Catalog {
     ) -> Result<Vec<String>, Error> {
         let KeyRequest { add, available, .. } = request;
         let is_known = |list: &[String]| add.iter().all(|key| keys.can_read(key, list));
-        let mut holds: Vec<String> = available.iter().filter(|key| !recipients.contains(key)).cloned().collect();
+        let may_be_own = |key: &String| self.find_unknown_key().is_some() || self.named_keys(keys).contains(key);
+        let mut holds: Vec<String> =
+            available.iter().filter(|key| !recipients.contains(key) && may_be_own(key)).cloned().collect();
 
         let unreadable: Vec<&[String]> = self.recipient_lists().into_iter().filter(|list| !is_known(list)).collect();
         let is_opened = |holds: &[String], list: &[String]| list.iter().any(|key| holds.contains(key));

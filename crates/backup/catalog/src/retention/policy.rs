@@ -77,6 +77,33 @@ impl Policy {
         }
     }
 
+    /// Whether it keeps all that the other keeps.
+    pub fn covers(&self, other: &Self) -> bool {
+        self.tail >= other.tail
+            && self.min_age >= other.min_age
+            && self.keep_last >= other.keep_last
+            && other.fulls.iter().all(|rule| self.has_rule_like(rule))
+    }
+
+    /// Raises each setting whose name `is_open` accepts, so that it keeps what the other policy keeps.
+    pub fn raise_to(&mut self, other: &Self, is_open: impl Fn(&str) -> bool) {
+        let periods = [("tail", &mut self.tail, other.tail), ("min-age", &mut self.min_age, other.min_age)];
+        for (_, own, wanted) in periods.into_iter().filter(|(name, ..)| is_open(name)) {
+            *own = wanted.max(*own);
+        }
+        if is_open("keep-last") {
+            self.keep_last = self.keep_last.max(other.keep_last);
+        }
+        if is_open("fulls") {
+            let further: Vec<Rule> = other.fulls.iter().copied().filter(|rule| !self.has_rule_like(rule)).collect();
+            self.fulls.extend(further);
+        }
+    }
+
+    fn has_rule_like(&self, rule: &Rule) -> bool {
+        self.fulls.iter().any(|own| own.every <= rule.every && own.keep >= rule.keep)
+    }
+
     /// Whether somebody has chosen it, and a record can have it: the text of a period is never zero.
     pub fn is_storable(&self) -> bool {
         let of_rules = self.fulls.iter().flat_map(|rule| [rule.every, rule.keep]);

@@ -90,7 +90,8 @@ fn definition() -> Value {
 
 async fn admit(State(signed_in): State<Arc<Shared>>, request: Request, next: Next) -> Result<Response, Problem> {
     let (mut head, body) = request.into_parts();
-    head.extensions.insert(signed_in.access.check(&head.method, &head.headers).await?);
+    let role = signed_in.access.check(&head).await?;
+    head.extensions.insert(role);
     // The check has refused a wrong token.
     if head.headers.contains_key(header::AUTHORIZATION) {
         head.extensions.insert(signed_in);

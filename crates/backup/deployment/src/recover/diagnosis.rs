@@ -1,5 +1,6 @@
 //! Decides what is lost. Where rolling back could lose newer data, the user decides with `--at`.
 
+use super::report::describe_other_keys;
 use std::collections::BTreeSet;
 
 use eyrie_text::{ArchiveFlags, ProposedCommand, command, command_name, plural, printable};
@@ -275,15 +276,7 @@ impl Case<'_> {
         }
         self.check_woodpecker_prefix(preview)?;
 
-        let live = self.findings.live.as_ref().ok();
-        let mut roots = preview.roots.iter().chain(live.into_iter().flat_map(|live| &live.roots));
-        if let Some(other) = roots.find(|root| **root != self.layout.root) {
-            let cause = format!(
-                "the same etcd also serves the Milvus at the root path {}, which would keep running",
-                printable(other)
-            );
-            return Err(because(unsupported_store(&cause)));
-        }
+        self.check_neighbors(preview).map_err(because)?;
         if preview.roots.is_empty() {
             return Err(refusal("this point in time has no Milvus")
                 .advise("choose another point in time with --timeline and --at"));
@@ -296,6 +289,31 @@ impl Case<'_> {
             .advise("omit --keep-queue. The command then says how to replace the queue"));
         }
         Ok(Diagnosis::Restore(reason, preview.clone()))
+    }
+
+    /// Other programs in the same etcd must find their keys as they have left them.
+    fn check_neighbors(&self, preview: &Preview) -> Result<()> {
+        let find_other = |roots: &[String]| roots.iter().find(|root| **root != self.layout.root).map(printable);
+        if let Some(other) = find_other(&preview.roots) {
+            return Err(unsupported_store(&format!("the archive also has the Milvus at the root path {other}"))
+                .advise("restore all of them with `restore`, as docs/restore.md describes"));
+        }
+        let Ok(live) = &self.findings.live else { return Ok(()) };
+        if let Some(other) = find_other(&live.roots) {
+            let cause =
+                format!("the same etcd also serves the Milvus at the root path {other}, which would keep running");
+            return Err(unsupported_store(&cause)
+                .advise("stop that Milvus, run this command again, and then start that Milvus. It keeps its keys"));
+        }
+        if !live.would_lose_other_keys {
+            return Ok(());
+        }
+
+        let cause = format!("the archive lacks the present keys of other programs: {}", describe_other_keys(live));
+        Err(unsupported_store(&cause).advise(match self.options.choice.beside {
+            Some(_) => "give this Milvus an etcd of its own",
+            None => "start the backup's agent, which archives these keys, and run this command again",
+        }))
     }
 
     /// With another prefix, Milvus would begin new logs in the folders of the old ones.

@@ -170,6 +170,11 @@ impl Journal {
             QueueLayout::Rocksmq(_) | QueueLayout::Temporary => None,
         };
         self.steps = restoring_steps(layout, &options.choice, queue_step);
+        let stop_of_store = self.steps.iter().position(|step| *step == Step::Stop(Part::Store));
+        if let Some(at) = stop_of_store.filter(|_| live.is_some_and(|live| !live.other_keys.is_empty())) {
+            // the agent archives the last writes of the other programs
+            self.steps[1..=at].rotate_right(1);
+        }
         let has_unarchived_rows = live.is_some_and(|live| live.is_running && !live.has_row_log);
         if self.undo_timeline.is_some() && has_unarchived_rows {
             self.steps.insert(0, Step::ArchiveRows);

@@ -25,8 +25,8 @@ pub(super) fn hand_over(snapshot: &str, found: &str) -> Error {
         "the objects and the queue are restored, and the metadata is in {file}, which etcd does not serve yet ({found})"
     );
     Error::new(ErrorKind::Failed, cause).advise(format!(
-        "keep Milvus stopped, and restore that file into etcd, which replaces ALL keys in etcd, including the keys \
-         of other programs:\n    \
+        "keep Milvus stopped, and restore that file into etcd, which replaces ALL keys in etcd. Other programs lose \
+         what they have written since this recovery stopped the agent:\n    \
          1. Stop all members, and rename their data directories.\n    \
          2. On each member, with that member's values: etcdutl snapshot restore {file} --data-dir DIR --name NAME \
          --initial-cluster LIST --initial-advertise-peer-urls URL\n    \

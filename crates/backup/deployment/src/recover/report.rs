@@ -288,6 +288,11 @@ pub(super) fn list_undone(case: &Case<'_>, preview: &Preview) -> Vec<String> {
     shorten(live.filter_map(compare).collect())
 }
 
+pub(super) fn describe_other_keys(live: &super::task::Live) -> String {
+    let describe = |(prefix, count): (&String, &u64)| format!("{} ({})", printable(prefix), plural(*count, "key"));
+    shorten(live.other_keys.iter().map(describe).collect()).join(", ")
+}
+
 pub(super) fn list_warnings(case: &Case<'_>, preview: &Preview) -> Vec<String> {
     let mut warnings = Vec::new();
     if case.findings.live.as_ref().is_ok_and(|live| !live.is_archived && !live.collections.is_empty()) {
@@ -305,11 +310,9 @@ pub(super) fn list_warnings(case: &Case<'_>, preview: &Preview) -> Vec<String> {
         ));
     }
     if let Some(live) = case.findings.live.as_ref().ok().filter(|live| !live.other_keys.is_empty()) {
-        let describe = |(prefix, count): (&String, &u64)| format!("{} ({})", printable(prefix), plural(*count, "key"));
         warnings.push(format!(
-            "other programs use this etcd too: {}. Their keys go back to the same point in time, and lose every later \
-             change",
-            shorten(live.other_keys.iter().map(describe).collect()).join(", ")
+            "other programs use this etcd too: {}. They keep their keys, but cannot use etcd during the recovery",
+            describe_other_keys(live)
         ));
     }
     // the topics of a broker that the workers reach are deleted only if nothing is lost by that

@@ -10,7 +10,7 @@ use crate::init::Locations;
 use crate::{Error, ErrorKind, Result};
 
 /// The version of these messages. A worker refuses any other.
-pub const PROTOCOL: u32 = 6;
+pub const PROTOCOL: u32 = 7;
 /// The command of a worker. It reads an [`Order`] from its standard input.
 pub const WORKER_COMMAND: [&str; 5] = ["eyrie", "backup", "recover-worker", "--config", crate::AGENT_CONFIG];
 /// The line that a worker logs when it has its order.
@@ -213,11 +213,13 @@ impl From<Findings> for Rehearsed {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Live {
     pub collections: Vec<Collection>,
-    /// The root paths of all instances in the store.
+    /// The root paths of this Milvus, if the store has it, and of the others that are running.
     pub roots: Vec<String>,
-    /// The number of keys that belong to no Milvus, by the first part of their names.
+    /// The number of keys of other programs, by the first part of their names.
     #[serde(default)]
     pub other_keys: BTreeMap<String, u64>,
+    /// Whether the archive lacks the present values of those keys.
+    pub would_lose_other_keys: bool,
     /// Whether a process of this Milvus has a session.
     pub is_running: bool,
     /// Whether the archive has this state.

@@ -162,22 +162,6 @@ impl Reader<'_> {
             .advise(Remedy::SkipMissingBinlogs(lack)))
     }
 
-    /// Warns of rows that expire.
-    pub(super) fn warn_of_expiry(&mut self, contents: &Contents) {
-        let name = contents.at_point.archived.name();
-        let backup = &contents.at_point.archived.backup;
-        let of_schema = backup.schema.iter().flat_map(|schema| &schema.properties);
-        for property in backup.properties.iter().chain(of_schema) {
-            match (property.key.as_str(), property.value.parse::<u64>()) {
-                ("collection.ttl.seconds", Ok(secs @ 1..)) => {
-                    self.warn(&name, CollectionWarning::Expires(secs.saturating_mul(1000)))
-                }
-                ("ttl_field", _) => self.warn(&name, CollectionWarning::ExpiresByField(property.value.clone())),
-                _ => {}
-            }
-        }
-    }
-
     /// Puts the rest of the verdict into words.
     fn explain(&mut self, at_point: &CollectionAtPoint) {
         let name = at_point.archived.name();

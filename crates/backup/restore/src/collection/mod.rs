@@ -32,6 +32,7 @@ mod contents;
 mod copy;
 mod drops;
 mod execute;
+mod expiry;
 mod export;
 mod later_settings;
 mod live_rows;

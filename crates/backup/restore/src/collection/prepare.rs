@@ -98,12 +98,12 @@ async fn plan_all(
     let mut jobs = Vec::new();
     for mut contents in planner.reader.find_binlogs(found, reporter).await? {
         contents.check_convertible(archive, reporter).await?;
+        planner.reader.outlast_ttl(&mut contents).await?;
         if milvus.keeps_order_of_imports() {
             contents.count_live_rows(archive, |_| ()).await;
         } else {
             planner.reader.count_newest_rows(&mut contents).await?;
         }
-        planner.reader.warn_of_expiry(&contents);
         contents.apply_warnings(&planner.reader.warnings, request.at);
         let (job, planned) = planner.plan(&mut contents).await?;
         collections.push(planned);

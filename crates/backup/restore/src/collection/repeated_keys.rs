@@ -1,10 +1,10 @@
 //! Makes an import that loses the order of rows serve the newest row of each primary key, as Milvus did.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use eyrie_archive::Result;
 use eyrie_archive::findings::CollectionWarning;
-use eyrie_milvus_formats::logical::RepeatedKeys;
+use eyrie_archive::{Archive, Result};
+use eyrie_milvus_formats::logical::{Deletes, RepeatedKeys};
 use eyrie_paged::Sorter;
 
 use super::contents::Contents;
@@ -36,14 +36,7 @@ impl Reader<'_> {
         let (deletes, older) = repeated.delete_older();
         contents.live_rows = Some(rows - older);
 
-        let file = TemporaryFile::create(&self.archive.scratch)?;
-        let partitions = &mut contents.at_point.archived.backup.partition_backups;
-        for segment in partitions.iter_mut().flat_map(|partition| &mut partition.segment_backups) {
-            let Some(deletes) = deletes.get(&segment.segment_id) else { continue };
-            for (path, bytes) in segment.add_deletes(deletes).map_err(undecodable)? {
-                contents.binlogs.insert(path, Binlog::Replayed(TemporaryLog::write(&file, &bytes)?));
-            }
-        }
+        contents.add_deletes(self.archive, &deletes)?;
 
         let name = contents.at_point.archived.name();
         if older > 0 {
@@ -51,6 +44,21 @@ impl Reader<'_> {
         }
         if let count @ 1.. = repeated.count_in_several_partitions() {
             self.warn(&name, CollectionWarning::KeysInSeveralPartitions(count));
+        }
+        Ok(())
+    }
+}
+
+impl Contents {
+    /// Gives segments further deletes, by their IDs.
+    pub(super) fn add_deletes(&mut self, archive: &Archive, deletes: &BTreeMap<i64, Deletes>) -> Result<()> {
+        let file = TemporaryFile::create(&archive.scratch)?;
+        let partitions = &mut self.at_point.archived.backup.partition_backups;
+        for segment in partitions.iter_mut().flat_map(|partition| &mut partition.segment_backups) {
+            let Some(deletes) = deletes.get(&segment.segment_id) else { continue };
+            for (path, bytes) in segment.add_deletes(deletes).map_err(undecodable)? {
+                self.binlogs.insert(path, Binlog::Replayed(TemporaryLog::write(&file, &bytes)?));
+            }
         }
         Ok(())
     }

@@ -45,10 +45,17 @@ impl Renderer {
             Warning::Incomplete { revision, causes, rows, deletes } => {
                 describe_missing_binlogs(name, *revision, causes, (*rows, *deletes))
             }
-            Warning::Expires(ttl_ms) => format!(
-                "{name} has a TTL, which is restored too: its rows expire after {}. To keep the rows, set the \
-                 collection's property collection.ttl.seconds to 0 right after the restore",
-                duration(*ttl_ms)
+            Warning::Expires(ttl_ms) => {
+                format!("{name} has a TTL, which is restored too: its rows expire after {}", duration(*ttl_ms))
+            }
+            Warning::TtlLeftOut { ttl_ms, outlived } => format!(
+                "{name} has a TTL, which is not restored, because {}. To let rows expire \
+                 again, set the collection's property collection.ttl.seconds to {}",
+                outlived.map_or_else(
+                    || "the age of its rows cannot be read. Rows that had expired may be back".to_owned(),
+                    |rows| format!("it would delete {} at once", plural(rows, "row"))
+                ),
+                ttl_ms / 1000
             ),
             Warning::ExpiresByField(field) => {
                 format!("the rows of {name} expire at the times in its field {}", printable(field))

@@ -15,15 +15,14 @@ impl Renderer {
     pub(crate) fn with_period(&self, from_ms: UnixMillis, to_ms: UnixMillis) -> Self {
         let mut fixed = self.clone();
         fixed.typed =
-            self.typed.with(&["--from", &from_ms.to_rfc3339_millis()]).with(&["--to", &to_ms.to_rfc3339_millis()]);
+            self.typed.with(&["--from", &from_ms.to_local_millis()]).with(&["--to", &to_ms.to_local_millis()]);
         fixed
     }
 
     /// The command that takes back the writes of an undo, for a shell.
     pub(crate) fn write_reversal(&self, (from_ms, to_ms): (UnixMillis, UnixMillis), has_new_keys: bool) -> String {
         let command = self.typed.other("undo", &SUBJECT_FLAGS);
-        let command =
-            command.with(&["--from", &from_ms.to_rfc3339_millis()]).with(&["--to", &to_ms.to_rfc3339_millis()]);
+        let command = command.with(&["--from", &from_ms.to_local_millis()]).with(&["--to", &to_ms.to_local_millis()]);
         let command = command.with(&["--of-undo"]).with_if(has_new_keys, &["--new-keys", MAP_FILE]);
         safe_text(&command.to_shell())
     }

@@ -13,6 +13,8 @@ pub enum Clearance {
     Recovery,
     /// The targets that the user has named were checked, by `check_target` in the crate `agent`.
     Checked,
+    /// The targets are not those of the archived Milvus, whose store still runs. So the restored Milvus is a copy.
+    BesideOriginal,
     /// The targets were not checked: only the archive's newest settings say where Milvus is, and they could not be read. An
     /// earlier point in time may still be readable, for example with an earlier key.
     SettingsUnread(Error),
@@ -46,7 +48,9 @@ impl Clearance {
 
     pub(super) fn check_writing(&self) -> Result<()> {
         match self {
-            Self::PrivateTargets | Self::Recovery | Self::Checked | Self::SettingsUnread(_) => Ok(()),
+            Self::PrivateTargets | Self::Recovery | Self::Checked | Self::BesideOriginal | Self::SettingsUnread(_) => {
+                Ok(())
+            }
             Self::OnlyPlan(refusal) => Err(refusal.clone()),
         }
     }

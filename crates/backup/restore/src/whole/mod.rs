@@ -13,6 +13,7 @@
 
 mod agent;
 mod clearance;
+mod copy_settings;
 mod execute;
 mod free_space;
 mod invocation;
@@ -42,7 +43,9 @@ pub use self::invocation::Invocation;
 pub use self::live_keys::{Digest, Digester};
 pub use self::next_steps::NextStep;
 pub(crate) use self::plan::is_only_instance;
-pub use self::plan::{LeftOut, Notes, ObjectsPlan, PreparedRestore, RestorePlan, Rpo, UnflushedCollection, prepare};
+pub use self::plan::{
+    KeyOwners, LeftOut, Notes, ObjectsPlan, PreparedRestore, RestorePlan, Rpo, UnflushedCollection, prepare,
+};
 pub use self::report::RestoreReport;
 pub use self::request::{Changes, InstanceSelection, ObjectMode, ObjectsTarget, Request};
 pub(crate) use self::rows::{ArchivedRows, LogFile, LogReader, RowSource, decode_all, list_left_out, step_back};

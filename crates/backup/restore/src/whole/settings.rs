@@ -17,6 +17,7 @@ use eyrie_object_storage::owner::Owner;
 use serde::Serialize;
 
 use super::agent::PlannedAgent;
+use super::copy_settings::{self, ENDPOINTS};
 use super::owners::Owners;
 use super::plan::RestorePlan;
 use super::request::Request;
@@ -86,6 +87,9 @@ pub struct RestoredSettings {
     /// What is wrong with the place of the rebuilt queue, if Milvus cannot be set to it.
     #[serde(skip)]
     pub(super) misplaced_queue: Option<String>,
+    /// Where the store of a copy must listen.
+    #[serde(skip)]
+    pub(super) address_of_copy: Option<String>,
     #[serde(skip)]
     pub(super) store: RestoredStore,
     #[serde(skip)]
@@ -113,6 +117,8 @@ pub(super) struct Places<'a> {
     pub(super) request: &'a Request,
     /// Whether the restore reads a replica.
     pub(super) is_replica: bool,
+    /// Whether the original still runs.
+    pub(super) is_copy: bool,
     pub(super) plan: &'a RestorePlan,
     pub(super) queue: Option<&'a QueueConfig>,
 }
@@ -133,17 +139,15 @@ impl RestoredSettings {
         places.adapt_server(&mut settings, archived_server.as_deref());
         let last_data_dir = places.request.invocation.last_data_dir.as_deref();
         let store = adapt_embedded_store(&mut settings, &setup, target, last_data_dir);
-
-        let stated = config.as_ref().and_then(|config| config.milvus.as_ref()?.version.clone());
-        let version = stated.filter(|_| milvus.versions.is_empty()).unwrap_or_else(|| milvus.version());
-        let versions = if milvus.versions.is_empty() { std::slice::from_ref(&version) } else { &milvus.versions[..] };
-        let mut known = versions.iter().filter(|one| one.parse::<Release>().is_ok());
-        if known.any(|one| ReleaseFault::MergesNewReaders.may_affect_version(one)) {
-            settings.set(PURSUIT_MODE, "false");
+        if places.is_copy {
+            let home = beside_metadata(target, "milvus");
+            copy_settings::separate(&mut settings, &setup.milvus, (target, &home), places.queue.is_some());
         }
+
+        let version = adapt_to_release(&mut settings, milvus, config.as_ref());
         let secrets: Vec<String> = settings.secrets.iter().cloned().collect();
         let text = write_milvus(&settings, &version);
-        let mut config = config.map(|config| places.adapt_backup(config));
+        let mut config = config.filter(|_| !places.is_copy).map(|config| places.adapt_backup(config));
         let key_file = places.request.invocation.key_file.as_deref();
         let missing_secrets = config.as_mut().map(|config| replace_lost_secrets(config, key_file)).unwrap_or_default();
 
@@ -164,6 +168,7 @@ impl RestoredSettings {
             essential.insert(0, (EMBED.to_owned(), (store != RestoredStore::Separate).to_string()));
         }
 
+        essential.extend(settings.get(ENDPOINTS).filter(|_| places.is_copy).map(|at| (ENDPOINTS.into(), at.into())));
         let changed = essential.iter().filter(|(name, value)| setup.milvus.get(name) != Some(value));
 
         Some(Self {
@@ -176,6 +181,7 @@ impl RestoredSettings {
             missing_secrets,
             backup_file: agent.as_ref().map(|agent| agent.folder.config()).or((files.len() > 1).then_some(backup_file)),
             milvus_file: Some(milvus_file),
+            address_of_copy: copy_settings::find_store_address(&settings),
             store,
             owners: Owners::choose(places.request, places.plan, places.queue, &setup.installation),
             agent,
@@ -227,7 +233,7 @@ pub fn can_create_in(folder: &Path) -> bool {
 impl Places<'_> {
     /// As with `init`, the agent's folder is in the working directory, where other commands find it.
     fn plan_agent(&self, settings_folder: &Path, milvus_file: &Path) -> Option<PlannedAgent> {
-        let request = self.request.invocation.agent.as_ref()?;
+        let request = self.request.invocation.agent.as_ref().filter(|_| !self.is_copy)?;
         let working_dir = std::env::current_dir().ok().filter(|dir| can_create_in(dir));
         request.plan(working_dir.as_deref().unwrap_or(settings_folder), milvus_file).ok()
     }
@@ -333,6 +339,18 @@ impl Places<'_> {
     }
 }
 
+/// Avoids the known faults of Milvus's release, and returns that release.
+fn adapt_to_release(settings: &mut EffectiveSettings, milvus: &Description, config: Option<&Config>) -> String {
+    let stated = config.and_then(|config| config.milvus.as_ref()?.version.clone());
+    let version = stated.filter(|_| milvus.versions.is_empty()).unwrap_or_else(|| milvus.version());
+    let versions = if milvus.versions.is_empty() { std::slice::from_ref(&version) } else { &milvus.versions[..] };
+    let mut known = versions.iter().filter(|one| one.parse::<Release>().is_ok());
+    if known.any(|one| ReleaseFault::MergesNewReaders.may_affect_version(one)) {
+        settings.set(PURSUIT_MODE, "false");
+    }
+    version
+}
+
 /// Leaves out those of other queues than Milvus's.
 fn list_essential(settings: &EffectiveSettings) -> Vec<(String, String)> {
     let used = settings.get("mq.type").filter(|used| QUEUES.contains(used));
@@ -397,15 +415,19 @@ fn adapt_embedded_store(
     if former == Some(dir) { RestoredStore::Embedded } else { RestoredStore::EmbeddedElsewhere }
 }
 
-/// A folder beside the metadata, with a name of its own for each content, since files that exist stay.
+/// A folder with a name of its own for each content, since files that exist stay.
 fn settings_folder(target: &MetadataTarget, content: &str) -> PathBuf {
+    beside_metadata(target, &format!("settings-{}", &Sha256::of(content.as_bytes()).to_string()[..8]))
+}
+
+fn beside_metadata(target: &MetadataTarget, suffix: &str) -> PathBuf {
     let path = match target {
         MetadataTarget::Snapshot(file) => Some(file),
         MetadataTarget::Members(to) => to.folder.as_ref().or(to.write.first().map(|member| &member.data_dir)),
     };
     let path = path.and_then(|path| std::path::absolute(path).ok()).unwrap_or_default();
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    atomic::parent_of(&path).join(format!("{name}-settings-{}", &Sha256::of(content.as_bytes()).to_string()[..8]))
+    atomic::parent_of(&path).join(format!("{name}-{suffix}"))
 }
 
 fn write_milvus(settings: &EffectiveSettings, version: &str) -> String {

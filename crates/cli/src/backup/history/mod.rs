@@ -9,7 +9,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
 use eyrie_archive::point_in_time::{parse_at_or_label, parse_until};
-use eyrie_archive::typed_time::{local_time, localize_times};
+use eyrie_archive::typed_time::local_time;
 use eyrie_archive::wording::plural;
 use eyrie_archive::{Archive, Error, ErrorKind, Result, differs_from_pin};
 use eyrie_catalog::assessment::{Evidence, Finding};
@@ -207,8 +207,7 @@ impl History {
     fn offer_undo(&self, run: &WriteRun, requests: &UnusualRequests) {
         let UnusualRequests { from_ms, to_ms, rows, min_rows, may_include_others, doubtful_rows } = *requests;
         let name = qualify_name(run.database.as_deref(), &run.collection);
-        let write_time = |at_ms: UnixMillis| localize_times(&at_ms.to_rfc3339_millis());
-        let [from, to] = [from_ms, to_ms].map(write_time);
+        let [from, to] = [from_ms, to_ms].map(UnixMillis::to_local_millis);
         let mut command = command!("undo").on(&self.settings.flags(&self.identity));
         command += &format!(" --collection {} --from {from} --to {to}", shell_word(&name));
         command.extend(min_rows.map(|rows| format!(" --min-rows {rows}")));
@@ -221,7 +220,7 @@ impl History {
             eyrie_text::printable(&name),
         );
         if doubtful_rows > 0 {
-            let [from, to] = [UnixMillis(run.before_ms.0 + 1), run.until_ms].map(write_time);
+            let [from, to] = [UnixMillis(run.before_ms.0 + 1), run.until_ms].map(UnixMillis::to_local_millis);
             eprintln!(
                 "Milvus splits requests, so up to {} more may belong to that series. To undo all requests of these \
                  seconds, pass --from {from} --to {to}, without --min-rows.",
@@ -257,7 +256,7 @@ impl History {
                  --timeline {timeline}",
                 eyrie_text::printable(collection),
                 command!("open").on(&self.settings.flags(&self.identity)),
-                localize_times(&before_ms.to_string()),
+                before_ms,
             );
             eprintln!(
                 "That copy has none of the collection's writes from {} on.",
@@ -301,8 +300,7 @@ impl Printer {
         let is_of_undo = entry.before_ms.is_some()
             && collection.is_some_and(|id| self.undo_seconds.contains(&(id.0, at.at_ms.0 / 1000)));
         let mark = if is_of_undo { " (during an undo)" } else { "" };
-        let is_own_text = matches!(entry.what, history::EntryContent::Interruption { .. });
-        let text = if is_own_text { localize_times(&entry.text) } else { entry.text.clone() };
+        let text = &entry.text;
         let line = format!("{}  {root}{text}{mark}{revision}\n", local_time(at.at_ms));
         match &mut self.summary {
             Some(summary) => summary.add(&entry, &line),

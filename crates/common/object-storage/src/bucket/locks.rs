@@ -48,6 +48,19 @@ impl Bucket {
         }
     }
 
+    /// Whether the store shows that this object has no lock until that time.
+    ///
+    /// # Errors
+    /// Any error of the store but a refusal to show a lock.
+    pub async fn lacks_lock_until(&self, name: &str, until: UnixMillis) -> Result<bool> {
+        let key = self.key(name, Action::Stat)?;
+        match self.attempts(Action::Stat, name, || self.shared.body.read_lock_end(&key)).await {
+            Ok(end) => Ok(end.is_none_or(|end| end < until)),
+            Err(error) if error.kind == ErrorKind::Denied || error.is_not_found() => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
     async fn read_lock(&self, name: &str, key: &Key) -> Result<LockEvidence> {
         match self.attempts(Action::Stat, name, || self.shared.body.read_lock_end(key)).await {
             Ok(Some(end)) if end > UnixMillis::now() => Ok(LockEvidence::Locked),

@@ -25,7 +25,7 @@ pub(super) async fn serve(listener: Listener, router: Router, stop: impl Future<
         is_stopping.send_replace(true);
         is_stopping.closed().await;
     };
-    let connect = |stream| serve_connection(stream, router.clone(), is_stopping.subscribe());
+    let connect = |stream, _| serve_connection(stream, router.clone(), is_stopping.subscribe());
 
     tokio::select! {
         never = listener.offer_http2().serve(REST_CONNECTIONS_MAX, connect) => match never {},

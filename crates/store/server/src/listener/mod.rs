@@ -10,7 +10,7 @@ mod pending;
 mod restrictions;
 mod write_coalescing;
 
-use eyrie_api::sockets::find_client_user;
+use eyrie_api::sockets::is_client_of_user;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
@@ -247,15 +247,14 @@ impl Acceptor {
 
 /// Whether the client is a process of this user or of root.
 fn is_from(connection: &Connection, user: u32) -> bool {
-    let client = match connection {
+    match connection {
         Connection::Tcp(stream) => {
             let ends = stream.peer_addr().ok().zip(stream.local_addr().ok());
-            ends.and_then(|(client, server)| find_client_user(client, server))
+            ends.is_some_and(|(client, server)| is_client_of_user(client, server, user))
         }
         // the permissions of the socket's file decide
-        Connection::Unix(_) => return true,
-    };
-    client.is_some_and(|client| client == user || client == 0)
+        Connection::Unix(_) => true,
+    }
 }
 
 /// Accepts connections on all listeners until the member drains.

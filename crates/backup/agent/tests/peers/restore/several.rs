@@ -83,7 +83,7 @@ fn set(roots: &[&str]) -> BTreeSet<String> {
 }
 
 #[tokio::test]
-async fn of_two_milvus_the_one_without_objects_is_left_out_unless_it_is_asked_for() {
+async fn of_two_milvus_the_one_without_objects_is_left_out_only_of_an_earlier_point() {
     let mut etcd = Etcd::start().await;
     let bucket = Bucket::memory();
     let archive = Bucket::memory();
@@ -98,9 +98,10 @@ async fn of_two_milvus_the_one_without_objects_is_left_out_unless_it_is_asked_fo
     let catalog = catalog(&archive).await;
     assert_eq!(known(&catalog), [("prod".into(), Archived::KeysAndObjects), ("test".into(), Archived::KeysOnly)]);
 
-    let (keys, plan) =
-        restored(&archive, dir, to_snapshot(dir, "default", into_new_bucket(), Some(InstanceSelection::Archived)))
-            .await;
+    let mut earlier = to_snapshot(dir, "earlier", into_new_bucket(), Some(InstanceSelection::Archived));
+    earlier.point.when =
+        eyrie_archive::When::Named(eyrie_catalog::PointInTime::Revision(eyrie_catalog::Revision(done.revision)));
+    let (keys, plan) = restored(&archive, dir, earlier).await;
     assert_eq!(keys, set(&["another", "prod", "ready"]));
     let left: Vec<&str> = plan.left_out.iter().map(|one| one.root.as_str()).collect();
     assert_eq!(left, ["test"]);
@@ -117,6 +118,9 @@ async fn of_two_milvus_the_one_without_objects_is_left_out_unless_it_is_asked_fo
     let verbatim = to_snapshot(dir, "verbatim", into_new_bucket(), None);
     // all buckets are unchanged: the keys of all instances are needed
     let metadata = to_snapshot(dir, "metadata", ObjectMode::Skip, Some(InstanceSelection::Archived));
+    let newest = to_snapshot(dir, "newest", into_new_bucket(), Some(InstanceSelection::Archived));
+    let (keys, plan) = restored(&archive, dir, newest).await;
+    assert!(keys.contains("test") && plan.not_restored.lines().iter().any(|lost| lost.contains("`test`")), "{keys:?}");
     for request in [all, verbatim, metadata] {
         let (keys, plan) = restored(&archive, dir, request).await;
         assert_eq!(keys, set(&["another", "prod", "ready", "test"]));
@@ -148,7 +152,7 @@ async fn the_milvus_with_objects_moves_and_the_other_stays() {
     let count =
         |name: &str, start: &str| live_keys(&dir.join(name)).iter().filter(|key| key.starts_with(start)).count();
     restored(&archive, dir, request("one", InstanceSelection::Archived)).await;
-    assert_eq!((count("one", "prod/"), count("one", "/new/meta/")), (0, Segment::recorded().keys.len()));
+    assert_eq!((count("one", "prod/meta/"), count("one", "/new/meta/")), (0, Segment::recorded().keys.len()));
     restored(&archive, dir, request("both", InstanceSelection::All)).await;
     assert_eq!(count("both", "prod/meta/"), 0);
     assert!(count("both", "prod/eu/meta/") > 0 && count("both", "/new/meta/") > 0);

@@ -18,6 +18,7 @@ mod settled;
 mod survey;
 mod sweep;
 
+use super::hold_files;
 use std::collections::BTreeSet;
 
 use async_recursion::async_recursion as boxed;
@@ -175,6 +176,15 @@ impl ExpiryResult {
     }
 }
 
+/// Why the configured policy does not apply: see [`Config::would_shorten`](eyrie_archive::config::Config::would_shorten).
+pub fn describe_kept_policy() -> Advice {
+    advice!(
+        "this archive was a replica, and still keeps what it kept then, beyond the configured policy. To apply only \
+         the configured one, run `{}`",
+        command!("expire --shorten")
+    )
+}
+
 /// Plans a retention run. Changes nothing.
 ///
 /// # Errors
@@ -322,6 +332,7 @@ pub async fn expire(writer: &mut Writer, policy: &Policy, reporter: &Reporter) -
     let now = trusted_time(writer).await?;
     let mut prepared = prepare_at(&bucket, writer.catalog(), &index, policy, now).await?;
     writer.store_policy(policy).await?;
+    hold_files::reconcile(&bucket, writer.catalog()).await?;
     // A silent backup may have uploaded an orphan. The record makes it start again instead of recording that file.
     let of_orphans = || (prepared.orphans > 0).then(|| prepared.plan.record());
     if let Some(expired) = store_removals(writer, &prepared).await?.or_else(of_orphans) {

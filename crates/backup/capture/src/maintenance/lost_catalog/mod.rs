@@ -40,8 +40,6 @@ pub struct CatalogPlan {
     pub unused_row_files: u64,
     /// Objects that none of the given private keys opens.
     pub unopened: u64,
-    /// Whether a checkpoint file was left, which has holds and row logs.
-    pub has_checkpoint: bool,
     is_written: bool,
 }
 
@@ -59,7 +57,6 @@ pub async fn prepare(archive: &Archive, config: &Config) -> Result<CatalogPlan> 
                 damaged: Vec::new(),
                 unused_row_files: 0,
                 unopened: 0,
-                has_checkpoint: false,
                 is_written: true,
             });
         }
@@ -89,6 +86,7 @@ pub async fn prepare(archive: &Archive, config: &Config) -> Result<CatalogPlan> 
         segments: found.segments,
         row_files: list_paths(bucket, names::ROWS).await?,
         checkpoint,
+        holds: super::hold_files::read(bucket).await?,
     };
     let rings = key_rings::read_state(bucket, &Catalog::rebuild(&remains, guest_id(), UnixMillis::now())?).await?;
     let is_removed = |key: &String| rings.find_exposure(std::slice::from_ref(key)).is_some();
@@ -103,8 +101,7 @@ pub async fn prepare(archive: &Archive, config: &Config) -> Result<CatalogPlan> 
 
     let catalog = Catalog::rebuild(&remains, guest_id(), UnixMillis::now())?;
     let unused_row_files = remains.row_files.iter().filter(|path| !catalog.names(path)).count() as u64;
-    let has_checkpoint = remains.checkpoint.is_some();
-    Ok(CatalogPlan { catalog, damaged: found.damaged, unused_row_files, unopened, has_checkpoint, is_written: false })
+    Ok(CatalogPlan { catalog, damaged: found.damaged, unused_row_files, unopened, is_written: false })
 }
 
 /// Writes the catalog, and then its object index.

@@ -140,6 +140,7 @@ impl Catalog {
         if (is_capture || matches!(what, RowsCut(_) | RowsStopped(_)))
             && let Some(replica) = &mut self.replica
         {
+            self.has_policy_of_replica |= replica.promoted.is_none();
             replica.promoted.get_or_insert(seq);
             replica.staged.clear();
         }

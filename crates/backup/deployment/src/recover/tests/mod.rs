@@ -310,6 +310,9 @@ fn a_rollback_names_the_keys_of_other_programs() {
     let mut site = FakeSite::new(Ok(Live { other_keys: [("/filer/".into(), 12)].into(), ..healthy() }));
     let report = site.recover(&options(Some("7"))).unwrap().unwrap();
     assert_says!(report.warnings[0], "other_programs", "/filer/ (12 keys)");
+
+    let unarchived = Live { other_keys: [("/filer/".into(), 12)].into(), would_lose_other_keys: true, ..healthy() };
+    assert!(FakeSite::new(Ok(unarchived)).refusal(&options(Some("7"))).contains("/filer/ (12 keys)"));
 }
 
 #[test]

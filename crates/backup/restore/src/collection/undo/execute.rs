@@ -94,7 +94,8 @@ impl PreparedUndo {
     #[boxed(?Send)]
     pub async fn run(self, reporter: &Reporter) -> Result<UndoReport> {
         self.check_keys()?;
-        let shared = SharedJournals::new(&self.session.archive, &self.session.log.reading.catalog)?;
+        let shared =
+            SharedJournals::new(&self.session.archive, &self.session.log.reading.catalog, &self.session.recipients)?;
         shared.run_alone(self.session.collection.id, self.write(&shared, reporter)).await
     }
 

@@ -133,7 +133,7 @@ fn find_written(undo: &Recorded) -> (UnixMillis, UnixMillis) {
 }
 
 fn write_flags((from_ms, to_ms): (UnixMillis, UnixMillis)) -> String {
-    format!("--from {} --to {}", from_ms.to_rfc3339_millis(), to_ms.to_rfc3339_millis())
+    format!("--from {} --to {}", from_ms.to_local_millis(), to_ms.to_local_millis())
 }
 
 #[cfg(test)]

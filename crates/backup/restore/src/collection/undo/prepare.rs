@@ -69,6 +69,8 @@ pub struct PreparedUndo {
 pub(super) struct Session {
     pub(super) request: UndoRequest,
     pub(super) archive: Archive,
+    /// The recipients of the configuration.
+    pub(super) recipients: Vec<String>,
     pub(super) milvus: Milvus,
     pub(super) collection: LiveCollection,
     pub(super) roots: Roots,
@@ -268,6 +270,7 @@ impl<'a> Start<'a> {
         let mut session = Session {
             request,
             archive,
+            recipients: config.recipients.clone(),
             milvus,
             collection,
             roots,

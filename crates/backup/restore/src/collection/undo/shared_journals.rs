@@ -40,8 +40,13 @@ pub(super) async fn read_all(archive: &Archive, prefix: &str) -> Result<BTreeMap
 }
 
 impl SharedJournals {
-    pub(super) fn new(archive: &Archive, catalog: &Catalog) -> Result<Self> {
-        let recipients = Recipients::parse(catalog.sealed_to().iter().map(String::as_str))?;
+    /// Whoever can write to the archive can add a recipient to its catalog, so the journals are encrypted only for the
+    /// `configured` recipients, or else for the user's own keys.
+    pub(super) fn new(archive: &Archive, catalog: &Catalog, configured: &[String]) -> Result<Self> {
+        let recipients = match configured {
+            [] if !catalog.sealed_to().is_empty() => archive.identities.to_recipients(),
+            configured => Recipients::parse(configured.iter().map(String::as_str))?,
+        };
         Ok(Self { archive: archive.clone(), recipients, is_replica: catalog.replica().is_some() })
     }
 
@@ -107,15 +112,20 @@ mod tests {
     async fn a_running_journal_is_encrypted_for_the_recipients_of_the_archive() {
         let bucket = Bucket::memory();
         let key = Identities::generate();
+        let intruder = Identities::generate();
         let source = Source { cluster: "00000000000000aa".into(), milvus_roots: Vec::new(), objects: false };
-        let opened = Opened { source, sealed_to: key.to_recipients().texts(), program: None };
+        let opened = Opened {
+            source,
+            sealed_to: [&key, &intruder].map(|one| one.to_recipients().texts()).concat(),
+            program: None,
+        };
         let id = ArchiveId::new("archive").unwrap();
         let writer = WriterId::new("writer").unwrap();
         let catalog = Catalog::begin(Catalog::open(id, writer, UnixMillis::now(), opened).unwrap()).unwrap();
 
-        let journals = SharedJournals::new(&unguarded::open(&bucket), &catalog).unwrap();
+        let journals = SharedJournals::new(&unguarded::open(&bucket), &catalog, &key.to_recipients().texts()).unwrap();
         journals.store_running("1.running", b"hashes".to_vec()).await.unwrap();
-        assert!(read(&unguarded::open(&bucket), "1.running").await.is_err());
+        assert!(read(&unguarded::open_with_keys(bucket.clone(), &intruder), "1.running").await.is_err());
         assert_eq!(read(&unguarded::open_with_keys(bucket, &key), "1.running").await.unwrap(), b"hashes");
     }
 }

@@ -247,8 +247,8 @@ impl UndoPlan {
 impl fmt::Display for UndoPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.warnings.iter().try_for_each(|warning| writeln!(f, "WARNING: {warning}.\n"))?;
-        let from = self.from_ms.to_rfc3339_millis();
-        let to = self.to_ms.to_rfc3339_millis();
+        let from = self.from_ms.to_local_millis();
+        let to = self.to_ms.to_local_millis();
         writeln!(f, "Undo in {}, in Milvus at {}: from {from} to {to}", printable(&self.collection), self.milvus)?;
 
         let added = if self.is_reversal { "restored" } else { "inserted" };

@@ -258,6 +258,43 @@ impl LiveKeys {
         history.live_keys()
     }
 
+    /// The keys for which `is_wanted` holds.
+    pub(crate) fn select(&self, is_wanted: impl Fn(&[u8]) -> bool) -> Result<BTreeMap<Bytes, KeyValue>> {
+        let mut selected = BTreeMap::new();
+        for record in self.runs.in_history() {
+            let record = record.map_err(|cause| temporary_fault(self.runs.scratch(), &cause))?;
+            if is_wanted(record.key()) {
+                // a copy, so that the buffer with the other records is freed
+                let kv = KeyValue::decode(&record.bytes[..]).expect("the record was decoded when it was added");
+                selected.insert(kv.key.clone(), kv);
+            }
+        }
+        Ok(selected)
+    }
+
+    /// Replaces the keys `old` by `new`, which a store had at `source_revision`, in one transaction after that revision.
+    /// The keys keep their versions and the revisions of their creation, by which locks are ordered.
+    pub(crate) fn replace(
+        self,
+        old: &BTreeMap<Bytes, KeyValue>,
+        new: BTreeMap<Bytes, KeyValue>,
+        source_revision: Revision,
+    ) -> Result<Self> {
+        if *old == new {
+            return Ok(self);
+        }
+        let main = self.revision.max(source_revision.0) + 1;
+        let mut history = History { revision: main, runs: self.runs, bump: None, summary: None };
+        let removed = old.keys().filter(|key| !new.contains_key(*key));
+        let removed = removed.map(|key| (true, KeyValue { key: key.clone(), ..KeyValue::default() }));
+        let written = new.values().filter(|kv| old.get(&kv.key) != Some(kv));
+        let written = written.map(|kv| (false, KeyValue { mod_revision: main, ..kv.clone() }));
+        for ((tombstone, kv), sub) in removed.chain(written).zip(0..) {
+            history.push(Position { main, sub }, tombstone, &kv)?;
+        }
+        history.live_keys()
+    }
+
     /// Revision of creation, version and lease of the keys that these edits write again.
     fn without_values(&self, edits: &[Edit]) -> Result<HashMap<Bytes, KeyValue>> {
         let written: HashSet<&Bytes> = edits.iter().filter(|edit| edit.to.is_some()).map(|edit| &edit.key).collect();

@@ -2,6 +2,7 @@
 
 mod backup;
 
+use eyrie_text::command_name;
 use std::fmt;
 use std::path::Path;
 
@@ -92,8 +93,10 @@ impl PreparedRestore {
     /// The steps after a restore of metadata.
     pub(super) fn after_metadata(&self, metadata: &MetadataTarget) -> Vec<NextStep> {
         let changes = if self.plan.milvus.is_empty() { None } else { self.request.changes.as_ref() };
+        // the old queue belongs to the original of a copy
+        let has_old_queue = changes.is_some() && !self.is_copy();
         let empties_queue =
-            changes.is_some() && !self.step_context.keeps_queue && !self.step_context.queue_steps.is_empty();
+            has_old_queue && !self.step_context.keeps_queue && !self.step_context.queue_steps.is_empty();
         let mut steps = Vec::from_iter(empties_queue.then(|| self.queue_choice()));
         steps.extend(self.stop_original());
         // A second etcd would take the ports of the one inside Milvus, and may upgrade the directory beyond its release.
@@ -107,6 +110,11 @@ impl PreparedRestore {
         let milvus = changes.map(|_| self.obstacle().unwrap_or_else(|| self.start_milvus()));
         // only a backup that has read the rebuilt queue can check what Milvus stores of it
         match self.plan.rows {
+            _ if self.is_copy() => steps.extend(milvus.into_iter().chain([NextStep::new(concat!(
+                "to back up the copy, run `",
+                command_name!("init"),
+                "` in another folder, with a new archive"
+            ))])),
             Some(_) => steps.extend([self.continue_backup()].into_iter().chain(milvus)),
             None => steps.extend(milvus.into_iter().chain([self.continue_backup()])),
         }
@@ -214,7 +222,7 @@ impl PreparedRestore {
         if client_urls.is_none() {
             details.push("Add --listen-client-urls, --advertise-client-urls and the flags for TLS.".to_owned());
         }
-        if client_urls.is_some() && self.request.operation() == Operation::Restore {
+        if client_urls.is_some() && self.request.operation() == Operation::Restore && !self.is_copy() {
             details.push(
                 "If the old etcd is running at this address, stop it first. A second Milvus needs its own address, \
                  bucket and queue."
@@ -249,6 +257,9 @@ impl PreparedRestore {
 
     /// The URL at which the configuration expects the store, as a shell word. It opens no other interface than that.
     fn client_url(&self) -> Option<String> {
+        if self.is_copy() {
+            return Some(format!("http://{}", self.plan.settings.as_ref()?.address_of_copy.as_ref()?));
+        }
         let [url] = &self.request.invocation.source.as_ref()?.endpoints[..] else { return None };
         let address = url.strip_prefix("http://").unwrap_or(url);
         let can_listen = address.parse::<std::net::SocketAddr>().is_ok() || address.starts_with("localhost:");
@@ -308,7 +319,9 @@ impl PreparedRestore {
                     .into(),
             );
         }
-        if self.request.operation() == Operation::Restore {
+        if self.is_copy() {
+            details.push("The original is running. On the same machine, give the copy other ports.".into());
+        } else if self.request.operation() == Operation::Restore {
             details.push(BESIDE_ORIGINAL.into());
         }
         let user = describe_user(settings.milvus_owner());

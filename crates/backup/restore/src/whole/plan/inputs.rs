@@ -1,12 +1,13 @@
 //! What every step of a plan reads, and none changes.
 
 use eyrie_archive::setup::Setup;
-use eyrie_archive::{HeldFiles, HeldPoint, Point, Result};
-use eyrie_catalog::{Catalog, Timeline, UnixMillis};
+use eyrie_archive::{HeldFiles, HeldPoint, Point, RequestedPoint, Result};
+use eyrie_catalog::{Catalog, PointInTime, SourceLoss, Timeline, UnixMillis};
 use eyrie_milvus_formats::{Layout, ReleaseFault};
 
 use super::fallback::Attempt;
 use super::instances::is_only_instance;
+use crate::render::Operation;
 use crate::whole::request::{InstanceSelection, Request};
 use crate::whole::rows::RowSource;
 
@@ -63,6 +64,18 @@ impl<'a> PlanInputs<'a> {
             }
             (Some(changes), _) => changes.which.clone(),
         }
+    }
+
+    /// Whether the instances without archived objects get their newest keys. A recovery brings them up to date.
+    pub(super) fn keeps_other_instances(&self) -> bool {
+        let Self { request, catalog, .. } = self;
+        let is_newest = match catalog.source_loss().filter(SourceLoss::is_lost_store) {
+            Some(loss) => request.point == RequestedPoint::before(&loss),
+            None => request.point.at() == PointInTime::Latest && self.chosen.timeline == catalog.current().id,
+        };
+        let is_in_place = request.key_changes().is_some_and(|changes| !changes.beside_source);
+        let is_present = request.operation() == Operation::Recover || request.replaces_source() && is_newest;
+        is_in_place && is_present && self.which() == InstanceSelection::Archived
     }
 
     /// Whether the catalog knows of no damage, and has all objects of this revision and of the newest one of its timeline.

@@ -1,8 +1,8 @@
 //! Selects the Milvus instances to restore if the keys contain several.
 //!
-//! An archive has all keys of an etcd, but only the objects of the instances whose bucket was backed up. A restore with
-//! objects leaves out the other instances, since they could not load without theirs. A restore of metadata only
-//! includes all instances, since all objects are still in place.
+//! An archive has all keys of an etcd, but only the objects of the instances whose bucket was backed up. The others keep
+//! their newest keys, which match their buckets. A restore of an earlier point with objects leaves them out. A restore of
+//! metadata only includes all instances, since all objects are still in place.
 
 use bytes::Bytes;
 use eyrie_archive::findings::Loss;
@@ -77,6 +77,18 @@ impl InstanceSplit {
             ));
         }
         Ok(Self { wanted, left_out })
+    }
+
+    /// Leaves the keys of the other instances as they are. Returns what each may lose.
+    pub(super) fn keep_others(&mut self) -> Vec<Loss> {
+        let to_loss = |layout: Layout| {
+            Loss::OfCatalog(format!(
+                "what Milvus `{}` wrote after the end of this archive, which has only its keys. Keep its garbage \
+                 collection off until you have checked its rows, or restore it from its own archive",
+                layout.roots.root
+            ))
+        };
+        self.left_out.drain(..).map(to_loss).collect()
     }
 
     /// The instances that are left out.

@@ -14,6 +14,7 @@ use super::instances::LeftOut;
 use super::login::restrict_users;
 use super::metadata::{self, Metadata};
 use super::milvus::{self, MilvusInstance};
+use super::neighbors::keep_neighbors;
 use super::notes::{Remarks, note_adjustment, note_clocks, note_queue, warn_of_shared_server};
 use super::object_choice::ChosenObjects;
 use super::queue_move::choose_queue_to_move;
@@ -55,6 +56,10 @@ pub(super) async fn make_plan(
     ));
     remarks.warnings.extend(warn_of_smaller_replay(inputs, queue, replay.keys.as_ref()));
     let (keys, changes) = milvus::change_keys(inputs, queue, read.keys, &mut selection, &replay)?;
+    let own_roots: Vec<&str> = selection.found.iter().map(|one| one.layout.roots.root.as_str()).collect();
+    let (keys, neighbors) = keep_neighbors(inputs, keys, &own_roots).await?;
+    neighbors.users.into_iter().for_each(|users| read.buckets.set_users(users));
+    remarks.notes.extend(neighbors.note);
     if let Some(rows) = &replay.rows {
         rpo.adopt_replay(rows.archived.until_ms, &changes);
     }
@@ -66,7 +71,8 @@ pub(super) async fn make_plan(
     if queue.is_kept() {
         rpo.rows_ms = None;
     }
-    let not_restored = list_losses(&selection, &remarks.warnings, &changes, &rpo, &step_context);
+    let mut not_restored = list_losses(&selection, &remarks.warnings, &changes, &rpo, &step_context);
+    not_restored.extend(neighbors.loss);
     let Selection { found, left_out, mut objects, steps, .. } = selection;
 
     let final_revision = revisions::final_revision(catalog, request, keys.revision)?;
@@ -155,6 +161,7 @@ fn list_losses(
     }));
     losses.extend(selection.objects.findings.losses());
     losses.extend(selection.left_out.iter().map(LeftOut::to_loss));
+    losses.extend(selection.unchecked_instances.iter().cloned());
     losses.extend(list_unflushed(changes, rpo));
 
     // no checkpoint proves these deletes to be in the archive

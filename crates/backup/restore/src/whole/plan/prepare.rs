@@ -97,9 +97,14 @@ impl PreparedRestore {
             _ => None,
         });
         let queue = self.rows.as_ref().map(|rows| &rows.config).or(named);
-        let places =
-            Places { request: &self.request, is_replica: catalog.replica().is_some(), plan: &self.plan, queue };
+        let is_replica = catalog.replica().is_some();
+        let places = Places { request: &self.request, is_replica, is_copy: self.is_copy(), plan: &self.plan, queue };
         self.plan.settings = RestoredSettings::plan(setup, &places);
+    }
+
+    /// Whether the restored Milvus will run beside the original.
+    pub(in crate::whole) fn is_copy(&self) -> bool {
+        matches!(self.clearance, Clearance::BesideOriginal) && !self.plan.milvus.is_empty()
     }
 
     /// The record of the full snapshot.
@@ -219,7 +224,9 @@ pub(super) async fn plan_once(attempt: &Attempt<'_>, detour: &Detour, damage: &[
     warnings.extend((!detour.findings.is_empty()).then(|| Warning::DamageAvoided(detour.findings.clone())));
     let notes: Vec<String> =
         damage.iter().map(|damage| format!("the archive's catalog is damaged: {damage}")).collect();
-    if !notes.is_empty() {
+    // a record from before the point's full snapshot cannot have named newer data
+    let is_older = |damage: &Damage| matches!(damage, Damage::Missing { to, .. } if *to < point.full.seq);
+    if !damage.iter().all(is_older) {
         warnings.push(Warning::CatalogDamaged { example: None });
     } else if catalog.replica().is_some_and(|replica| replica.has_unfinished_round())
         && request.point.at() == PointInTime::Latest

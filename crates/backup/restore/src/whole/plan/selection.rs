@@ -1,5 +1,6 @@
 //! Selects the Milvus instances and the objects that a restore brings back.
 
+use eyrie_archive::findings::Loss;
 use eyrie_archive::{Error, ErrorKind, Result};
 use eyrie_catalog::Index;
 use eyrie_catalog::restore::RestoreSteps;
@@ -26,6 +27,8 @@ use crate::whole::request::{ObjectMode, ObjectsTarget};
 pub(super) struct Selection {
     pub(super) found: Vec<MilvusInstance>,
     pub(super) left_out: Vec<LeftOut>,
+    /// What may be lost of the instances that only keep their keys.
+    pub(super) unchecked_instances: Vec<Loss>,
     /// Removes the keys of instances that are left out.
     pub(super) removals: Vec<Edit>,
     pub(super) objects: ChosenObjects,
@@ -42,7 +45,8 @@ pub(super) async fn select(inputs: &PlanInputs<'_>, keys: &LiveKeys) -> Result<(
         return Err(Error::new(ErrorKind::Request, cause)
             .advise("pass --to-bucket ADDRESS; or, if Milvus's bucket is intact, pass --metadata-only"));
     }
-    let division = InstanceSplit::of(keys, timeline, &inputs.which())?;
+    let mut division = InstanceSplit::of(keys, timeline, &inputs.which())?;
+    let unchecked_instances = if inputs.keeps_other_instances() { division.keep_others() } else { Vec::new() };
     let removals = division.removals(keys);
     let mut left_out = Vec::new();
     if request.metadata.is_some() {
@@ -60,7 +64,7 @@ pub(super) async fn select(inputs: &PlanInputs<'_>, keys: &LiveKeys) -> Result<(
         (None, None) => remarks.keep(select_without_objects(inputs, keys, division.wanted).await?),
     };
     remarks.warnings.extend(omit_unloadable_statistics(inputs, &found, &mut objects));
-    Ok((Selection { found, left_out, removals, objects, steps }, remarks))
+    Ok((Selection { found, left_out, unchecked_instances, removals, objects, steps }, remarks))
 }
 
 async fn select_with_objects(

@@ -293,7 +293,7 @@ impl fmt::Display for TransformReport {
             )?;
         }
         match self.clock_ms {
-            Some(ms) => writeln!(f, "the clock of Milvus's machine must be later than {}", utc(ms)),
+            Some(ms) => writeln!(f, "the clock of Milvus's machine must be later than {}", format_time(ms)),
             None => Ok(()),
         }
     }
@@ -301,14 +301,14 @@ impl fmt::Display for TransformReport {
 
 impl fmt::Display for LostWindow {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: data written after {}", self.collection, utc(self.from_ms))?;
+        write!(f, "{}: data written after {}", self.collection, format_time(self.from_ms))?;
         if let Some(until) = self.until_ms {
-            write!(f, " and before {}", utc(until))?;
+            write!(f, " and before {}", format_time(until))?;
         }
         f.write_str(" was only in the message queue")
     }
 }
 
-fn utc(unix_ms: u64) -> String {
-    eyrie_basics::UnixMillis::from_unsigned(unix_ms).to_rfc3339_millis()
+fn format_time(unix_ms: u64) -> String {
+    eyrie_basics::UnixMillis::from_unsigned(unix_ms).to_local_millis()
 }
