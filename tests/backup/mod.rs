@@ -4,6 +4,7 @@ mod agent;
 mod alarms;
 mod capture;
 mod damaged_archive;
+mod defaults;
 mod etcd_releases;
 mod flush;
 mod guards;
